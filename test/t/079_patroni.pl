@@ -8,6 +8,7 @@
 use strict;
 use warnings;
 
+use IPC::SysV qw(IPC_RMID);
 use JSON::PP qw(decode_json);
 use Test::More;
 use Time::HiRes qw(time);
@@ -41,7 +42,7 @@ sub start_patroni
 	my $dir = $node->basedir . '/patroni';
 	my $dcs = (on_etcd() ? 'etcd3' : 'zookeeper') . ": {hosts: ['" . $hosts =~ s{^etcd://}{}r . "']}";
 	my ($keeper, $pipe) = start_keeper($node->basedir);
-	$patroni{$name} = { keeper => $keeper, pipe => $pipe };
+	$patroni{$name} = { keeper => $keeper, pipe => $pipe, data => $data };
 	mkdir $dir or die "$dir: $!";
 	$config = "$dir/patroni.yml";
 	write_file($config, <<"END");
@@ -60,7 +61,7 @@ postgresql:
   pgpass: '$dir/pgpass'
   authentication: {superuser: {username: '$user'}, replication: {username: '$user'}}
   pg_hba: ['local all all trust', 'host all all 127.0.0.1/32 trust', 'host replication all 127.0.0.1/32 trust']
-  parameters: {unix_socket_directories: '$socket', fsync: 'off', wal_retrieve_retry_interval: 200ms$more}
+  parameters: {unix_socket_directories: '$socket', fsync: 'off', dynamic_shared_memory_type: mmap, wal_retrieve_retry_interval: 200ms$more}
 watchdog: {mode: 'off'}
 END
 	$patroni{$name}{pid} = start_kept($dir, $node->logfile, 'env', "--chdir=$dir", 'patroni', $config);
@@ -72,6 +73,9 @@ END
 	local $?;
 	foreach my $one (values %patroni)
 	{
+		# A server that is killed leaves its System V segment, whose key and id are in line 7 of this file.
+		my ($segment) = (eval { slurp_file("$one->{data}/postmaster.pid") } // '') =~ /\A(?:.*\n){6} *\d+ +(\d+)$/m;
+		shmctl $segment, IPC_RMID, 0 if defined $segment;
 		close $one->{pipe};
 		waitpid $_, 0 foreach grep { defined } @$one{qw(keeper pid)};
 	}
