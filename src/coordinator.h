@@ -72,6 +72,14 @@ typedef struct ZklCoordinator ZklCoordinator;
 #define ZKL_VERSION_SIZE	32
 
 /*
+ * A backend that gives a lock back often wants one again. So after let_go() the deletion may wait so
+ * long for a creation to travel with, which saves that one from waiting until the other is on disk.
+ * Not where somebody is known to wait for the deletion: others of this server do, or the slot had to
+ * wait itself. Where other servers' waiters come now and then, they wait so much longer.
+ */
+#define ZKL_COMPANY_WITHIN	ZKL_MS(1)
+
+/*
  * Shared memory for an implementation's own use, see ZklTarget. The postmaster allots it
  * before any implementation is loaded, so its size for each slot is fixed here, and for how
  * many slots there is room at least.

@@ -37,14 +37,6 @@
  */
 #define SHORT			16
 
-/*
- * A backend that gives a lock back often wants one again. So the deletion waits for a creation to
- * travel with, which saves that one from waiting until the other is on disk. Not where somebody may
- * wait for the deletion: others of this server do, or this one had to wait itself, and nobody of this
- * server has succeeded it. Where other servers' waiters come now and then, they wait so much longer.
- */
-#define COMPANY_WITHIN	ZKL_MS(1)
-
 static void leave(Etcd *etcd, int i);
 static int	place_ahead(const Etcd *etcd, const ZklEtcdQueue *queue);
 static void end_slot(Etcd *etcd, int i);
@@ -163,9 +155,10 @@ leave(Etcd *etcd, int i)
 		slot->heir_created = etcd->slots[next].queue.created;
 		etcd_tell(etcd, next);
 	}
+	/* whoever waits on another server waits for the successor, if there is one */
 	if (slot->want.mode != ZKL_MODE_PERMIT && (next != -1 || !slot->waited) &&
 		(slot->place == -1 || etcd->places[slot->place].behind == -1))
-		slot->delete_at = zkl_now() + COMPANY_WITHIN;
+		slot->delete_at = zkl_now() + ZKL_COMPANY_WITHIN;
 	etcd_tell(etcd, i);
 }
 

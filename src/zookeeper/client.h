@@ -62,7 +62,7 @@ _Static_assert(ZKL_OP_TEXT_SIZE >= ZKL_PATH_SIZE && ZKL_OP_TEXT_SIZE >= ZKL_NODE
 			   "a reply's text may not fit");
 
 /*
- * Creates, or deletes, that ZooKeeper executes in one transaction: all or none. One
+ * Creates and deletes that ZooKeeper executes in one transaction: all or none. One
  * proposal to the quorum instead of many is what makes many backends fast.
  */
 #define ZKL_BATCH_MAX	64
@@ -72,6 +72,7 @@ typedef struct ZklBatchItem
 	/* the caller's, given back as they were */
 	int			slot;
 	uint32_t	turn;
+	uint32_t	bit;
 
 	/* the reply */
 	int			rc;				/* NOT_EXECUTED: another one failed */

@@ -66,7 +66,7 @@ begin_slot(Zk *zk, const ZklWant *want)
 	slot->made_dirs = slot->had_node = false;
 	slot->told_ahead = -1;
 	slot->parent_rc = ZKL_RC_OK;
-	slot->kept_since = 0;
+	slot->kept_since = slot->delete_at = 0;
 	slot->turn++;
 	zk->nactive++;
 
@@ -136,11 +136,12 @@ zk_want(Zk *zk, const ZklWant *want)
 	zk_tell(zk, want->slot);
 }
 
-/* Tell those of our slots that wait for this one's node that it is given up, or gone. */
-static void
+/* Tell those of our slots that wait for this one's node that it is given up, or gone. False: none does. */
+static bool
 tell_behind(Zk *zk, int i, const char *node, bool gone)
 {
 	int			n = find_paths(zk, zk->paths[i * ROLES + ROLE_OWN].hash);
+	bool		told = false;
 
 	for (int j = 0; j < n; j++)
 	{
@@ -154,7 +155,9 @@ tell_behind(Zk *zk, int i, const char *node, bool gone)
 		else
 			zkl_queue_pred_released(&next->queue, node);
 		zk_tell(zk, zk->found[j] / ROLES);
+		told = true;
 	}
+	return told;
 }
 
 /*
@@ -193,8 +196,9 @@ zk_let_go(Zk *zk, int i)
 	slot->let_go = true;
 	zkl_queue_abandon(&slot->queue);
 	/* the next one in the queue, if it is one of our slots, has it now */
-	if (held)
-		tell_behind(zk, i, slot->queue.node, false);
+	if (held && !tell_behind(zk, i, slot->queue.node, false) && !slot->waited &&
+		slot->want.mode != ZKL_MODE_PERMIT)
+		slot->delete_at = zkl_now() + ZKL_COMPANY_WITHIN;
 	zk_tell(zk, i);
 }
 
@@ -605,7 +609,7 @@ note_deleted(Zk *zk, int i, int rc, ZklTime now)
 	memcpy(node, queue->node, sizeof(node));
 	zkl_queue_deleted(queue, rc);
 	if (node[0] != '\0' && queue->node[0] == '\0')
-		tell_behind(zk, i, node, true);
+		(void) tell_behind(zk, i, node, true);
 }
 
 /* What a machine asked for by itself. */
@@ -660,9 +664,7 @@ zk_on_queue_reply(Zk *zk, ZklOp *op, ZklTime now)
 void
 zk_on_batch_reply(Zk *zk, ZklOp *op, ZklTime now)
 {
-	bool		creates = op->bit == ZKL_OP_CREATE;
-
-	if (creates)
+	if (op->bit & ZKL_OP_CREATE)
 	{
 		assert(zk->ncreate_batches > 0);
 		zk->ncreate_batches--;
@@ -677,8 +679,8 @@ zk_on_batch_reply(Zk *zk, ZklOp *op, ZklTime now)
 		/* what is left of a batch that failed does not go into another one */
 		slot->alone = op->rc != ZKL_RC_OK;
 		if (item->rc == ZKL_RC_NOT_EXECUTED)
-			zkl_queue_not_executed(&slot->queue, op->bit);
-		else if (creates)
+			zkl_queue_not_executed(&slot->queue, item->bit);
+		else if (item->bit == ZKL_OP_CREATE)
 		{
 			/* made by this ZooKeeper session, since it was that which asked */
 			note_dir(zk, slot, item->rc);

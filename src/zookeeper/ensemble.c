@@ -171,17 +171,19 @@ static ZklTime
 run(Zk *zk)
 {
 	ZklTime		now = zkl_now();
+	ZklTime		until;
 
 	zk_connection_advance(zk, now);
 	zk_heartbeat_if_due(zk, now);
 	tick(zk, now);
 	zk_questions_send(zk, now);
-	zk_send_wanted(zk);
+	until = zk_send_wanted(zk);
 	relay_log_lines(zk);
 	if (zk->requests > MAX_REQUESTS)
 		snprintf(zk_event(zk, ZKL_EVENT_CANNOT_GO_ON)->text, ZKL_TROUBLE_SIZE,
 				 "restarting the worker before the client library's request numbers run out");
-	return next_run(zk, zkl_now());
+	now = zkl_now();
+	return Min(until, next_run(zk, now));
 }
 
 /* One record of the library: a reply, or an event. */

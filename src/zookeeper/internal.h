@@ -83,6 +83,7 @@ typedef struct Slot
 	int			told_ahead;		/* by the latest QUEUED */
 	bool		waited;			/* somebody was ahead of it */
 	ZklTime		granted_at;
+	ZklTime		delete_at;		/* until then its deletion waits for company */
 	ZklTime		kept_since;		/* we may not delete its node; 0 = we may */
 
 	bool		in_todo;
@@ -378,7 +379,8 @@ extern bool zk_sent(Zk *zk, bool sent, ZklTime now);
 extern bool zk_send_mkdirs(Zk *zk, const char *path, ZklReplied last, ZklReplied others,
 						   int slot, ZklTime now);
 extern void zk_todo_add(Zk *zk, int slot);
-extern void zk_send_wanted(Zk *zk);
+extern ZklTime zk_send_wanted(Zk *zk);
+extern void zk_send_deletions(Zk *zk, ZklTime now);
 
 /* Somebody has written over what the slot's node says of its owner, which made this version of it. */
 extern void zk_describe_again(Zk *zk, int slot, int version, ZklTime now);

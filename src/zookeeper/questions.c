@@ -66,7 +66,10 @@ zk_questions_send(Zk *zk, ZklTime now)
 	for (int i = 0; i < ZKL_ASKERS; i++)
 		if (zk->asked[i].open && !zk->asked[i].begun && zk_is_ready(zk) &&
 			zk->in_flight < MAX_IN_FLIGHT)
+		{
+			zk_send_deletions(zk, now);
 			begin(zk, i, now);
+		}
 }
 
 void

@@ -5,7 +5,8 @@
  *
  * A machine says what it wants as bits (queue.h); what cannot be sent now is still wanted
  * later. Creates and deletes of many slots travel in one transaction, which the quorum
- * acknowledges as one.
+ * acknowledges as one. A deletion that nobody is known to wait for stays a moment, for the
+ * next creation to take it along (ZKL_COMPANY_WITHIN).
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -30,9 +31,18 @@
  */
 #define WATCH_DELAY			ZKL_MS(50)
 
-static void send_wanted_of(Zk *zk, bool deletes);
+/* Slots whose requests are to travel together; deletions come first. */
+typedef struct Gathered
+{
+	int			n;
+	int			ndeletions;
+	int			slots[ZKL_BATCH_MAX];
+} Gathered;
+
+static ZklTime deletions_due(Zk *zk, ZklTime now);
+static void send_wanted_of(Zk *zk, bool deletes, Gathered *batch, ZklTime now);
 static void send_singly(Zk *zk, int i, uint32_t wanted, ZklTime now);
-static void send_batch(Zk *zk, const int *indexes, int n, uint32_t bit, ZklTime now);
+static void send_batch(Zk *zk, Gathered *batch, ZklTime now);
 static int	prepare_create(Zk *zk, int i, char path[ZKL_PATH_SIZE], char json[ZKL_NODEDATA_SIZE]);
 
 /* Put the slot on the list of those that may want to send something. */
@@ -55,14 +65,46 @@ zk_todo_add(Zk *zk, int i)
  *
  * Deletes go first: a backend's next request for a lock that it has given back must
  * not find its old node.
+ *
+ * Returns when deletions are due that were held back; INT64_MAX if none was.
  */
-void
+ZklTime
 zk_send_wanted(Zk *zk)
 {
+	Gathered	batch = {0};
+	ZklTime		now = zkl_now();
+	ZklTime		due;
+
 	if (!zk_is_ready(zk) || zk->ntodo == 0)
-		return;
-	send_wanted_of(zk, true);
-	send_wanted_of(zk, false);
+		return INT64_MAX;
+	due = deletions_due(zk, now);
+	if (due <= now)
+		send_wanted_of(zk, true, &batch, now);
+	send_wanted_of(zk, false, &batch, now);
+	send_batch(zk, &batch, now);
+	return due > now ? due : INT64_MAX;
+}
+
+/* Hold no deletion back: what is asked next must not see a lock that was given back before. */
+void
+zk_send_deletions(Zk *zk, ZklTime now)
+{
+	Gathered	batch = {0};
+
+	send_wanted_of(zk, true, &batch, now);
+	send_batch(zk, &batch, now);
+}
+
+static uint32_t
+wanted_of(const Slot *slot)
+{
+	return slot->step != SLOT_FREE ? zkl_queue_wanted(&slot->queue) : 0;
+}
+
+static bool
+asks_for_holder(const Slot *slot)
+{
+	return slot->holder != NULL && !slot->holder_asked;
 }
 
 /*
@@ -84,82 +126,97 @@ may_be_batched(Zk *zk, int i, uint32_t wanted)
 		*zk_known_dir(zk, slot->dir_hash) == slot->dir_hash;
 }
 
-/* Is all that it wants a watch that can wait? */
+/* Is all that it wants a watch that can wait, or a creation that has to, for its batch? */
 static bool
-can_wait(const Slot *slot, uint32_t wanted, ZklTime now)
+can_wait(Zk *zk, int i, uint32_t wanted, ZklTime now)
 {
+	const Slot *slot = &zk->slots[i];
+
+	if (asks_for_holder(slot))
+		return false;
+	if (wanted & ZKL_OP_CREATE)
+		return zk->ncreate_batches >= MAX_CREATE_BATCHES && may_be_batched(zk, i, wanted);
 	return wanted == ZKL_OP_OWN && slot->queue.state == ZKL_QUEUE_GRANTED &&
 		!slot->queue.recheck && slot->holder == NULL && now - slot->granted_at < WATCH_DELAY;
 }
 
+/* Deletions go all together: as soon as one of them has to, or anything else goes. */
+static ZklTime
+deletions_due(Zk *zk, ZklTime now)
+{
+	ZklTime		due = INT64_MAX;
+
+	for (int at = 0; at < zk->ntodo && due > now; at++)
+	{
+		const Slot *slot = &zk->slots[zk->todo[at]];
+		uint32_t	wanted = wanted_of(slot);
+
+		if (asks_for_holder(slot))
+			due = now;
+		else if (wanted == ZKL_OP_DELETE)
+			due = Min(due, slot->delete_at);
+		else if (wanted != 0 && !can_wait(zk, zk->todo[at], wanted, now))
+			due = now;
+	}
+	return due;
+}
+
+/* Is a node to be made in this slot's directory already? The two would have one czxid, and so one token. */
+static bool
+has_same_dir(const Zk *zk, const Gathered *batch, const Slot *slot)
+{
+	for (int j = batch->ndeletions; j < batch->n; j++)
+		if (zk->slots[batch->slots[j]].dir_hash == slot->dir_hash)
+			return true;
+	return false;
+}
+
 /*
  * Go through the slots that changed, once for what they delete and once for the
- * rest, and send what they want; what has to wait stays on the list. So does a deletion
- * that the first pass could not send, even if the connection is back by the second: among
+ * rest, and send what they want, or gather it; what has to wait stays on the list. So does a
+ * deletion that the first pass could not send, even if the connection is back by the second: among
  * the creations it would make another node for a request that is over.
  */
 static void
-send_wanted_of(Zk *zk, bool deletes)
+send_wanted_of(Zk *zk, bool deletes, Gathered *batch, ZklTime now)
 {
-	uint32_t	bit = deletes ? ZKL_OP_DELETE : ZKL_OP_CREATE;
-	int			batch[ZKL_BATCH_MAX];
-	uint64_t	dirs[ZKL_BATCH_MAX];
-	int			nbatch = 0;
 	int			kept = 0;
-	ZklTime		now = zkl_now();
 
 	for (int at = 0; at < zk->ntodo; at++)
 	{
 		int			i = zk->todo[at];
 		Slot	   *slot = &zk->slots[i];
-		uint32_t	wanted = slot->step != SLOT_FREE ? zkl_queue_wanted(&slot->queue) : 0;
-		bool		twice = false;
+		uint32_t	wanted = wanted_of(slot);
+		bool		gathered;
 
 		if (zk->in_flight >= MAX_IN_FLIGHT || !zkl_client_is_connected(zk->client) ||
-			(wanted == ZKL_OP_DELETE) != deletes || can_wait(slot, wanted, now))
+			(wanted == ZKL_OP_DELETE) != deletes || can_wait(zk, i, wanted, now))
 		{
 			zk->todo[kept++] = i;
 			continue;
 		}
-		if (slot->holder != NULL && !slot->holder_asked && !zk_holder_send(zk, i, now))
-		{
-			zk->todo[kept++] = i;
-			continue;
-		}
-		if (!may_be_batched(zk, i, wanted))
-		{
-			slot->in_todo = false;
-			send_singly(zk, i, wanted, now);
-			continue;
-		}
-		if (!deletes && zk->ncreate_batches >= MAX_CREATE_BATCHES)
+		gathered = may_be_batched(zk, i, wanted) && !has_same_dir(zk, batch, slot);
+
+		/* nothing overtakes the deletions */
+		if (!deletes && batch->ndeletions > 0 && (asks_for_holder(slot) || (wanted != 0 && !gathered)))
+			send_batch(zk, batch, now);
+		if (asks_for_holder(slot) && !zk_holder_send(zk, i, now))
 		{
 			zk->todo[kept++] = i;
 			continue;
 		}
 		slot->in_todo = false;
-
-		/*
-		 * in one directory their czxids, which are their tokens, would be
-		 * equal
-		 */
-		for (int j = 0; j < nbatch && !deletes && !twice; j++)
-			twice = dirs[j] == slot->dir_hash;
-		if (twice)
+		if (!gathered)
 		{
 			send_singly(zk, i, wanted, now);
 			continue;
 		}
-		dirs[nbatch] = slot->dir_hash;
-		batch[nbatch++] = i;
-		if (nbatch == ZKL_BATCH_MAX)
-		{
-			send_batch(zk, batch, nbatch, bit, now);
-			nbatch = 0;
-		}
+		batch->slots[batch->n++] = i;
+		if (deletes)
+			batch->ndeletions++;
+		if (batch->n == ZKL_BATCH_MAX)
+			send_batch(zk, batch, now);
 	}
-	if (nbatch > 0)
-		send_batch(zk, batch, nbatch, bit, now);
 	zk->ntodo = kept;
 }
 
@@ -398,6 +455,12 @@ zk_known_dir(Zk *zk, uint64_t hash)
  * ------------------------------------------------------------------------
  */
 
+static uint32_t
+bit_of(const Gathered *batch, int j)
+{
+	return j < batch->ndeletions ? ZKL_OP_DELETE : ZKL_OP_CREATE;
+}
+
 static bool
 add_to_batch(Zk *zk, ZklOp *op, int i, uint32_t bit)
 {
@@ -418,15 +481,18 @@ add_to_batch(Zk *zk, ZklOp *op, int i, uint32_t bit)
 
 /* Returns how many of them are in a batch that was sent: the first ones. */
 static int
-try_batch(Zk *zk, const int *indexes, int n, uint32_t bit, ZklTime now)
+try_batch(Zk *zk, const Gathered *batch, ZklTime now)
 {
 	ZklOp	   *op = zk_op(zk, zk_on_batch_reply, -1, now);
 	int			added = 0;
 
-	op->bit = bit;
 	if (zkl_batch_begin(op))
-		while (added < n && add_to_batch(zk, op, indexes[added], bit))
+		while (added < batch->n && add_to_batch(zk, op, batch->slots[added], bit_of(batch, added)))
+		{
+			op->batch->items[added].bit = bit_of(batch, added);
+			op->bit |= bit_of(batch, added);
 			added++;
+		}
 	if (added == 0)
 		zkl_op_free(op);
 	else if (!zk_sent(zk, zkl_send_batch(op), now))
@@ -434,22 +500,24 @@ try_batch(Zk *zk, const int *indexes, int n, uint32_t bit, ZklTime now)
 	return added;
 }
 
-/* Send a batch of creates or deletes; singly when there is but one. */
+/* Send what was gathered, singly when there is but one, and begin anew. */
 static void
-send_batch(Zk *zk, const int *indexes, int n, uint32_t bit, ZklTime now)
+send_batch(Zk *zk, Gathered *batch, ZklTime now)
 {
-	uint32_t	rest = bit == ZKL_OP_CREATE ? ZKL_OP_LIST : 0;
-	int			added;
+	int			added = batch->n > 1 ? try_batch(zk, batch, now) : 0;
 
-	for (int j = 0; j < n; j++)
-		assert(zkl_queue_wanted(&zk->slots[indexes[j]].queue) == (rest | bit));
-	added = n > 1 ? try_batch(zk, indexes, n, bit, now) : 0;
-	if (added > 0 && bit == ZKL_OP_CREATE)
+	if (added > batch->ndeletions)
 		zk->ncreate_batches++;
-	for (int j = 0; j < added; j++)
-		zkl_queue_sent(&zk->slots[indexes[j]].queue, bit);
-	for (int j = 0; j < added; j++)
-		send_singly(zk, indexes[j], rest, now);
-	for (int j = added; j < n; j++)
-		send_singly(zk, indexes[j], rest | bit, now);
+	for (int j = 0; j < batch->n; j++)
+	{
+		int			i = batch->slots[j];
+		uint32_t	bit = bit_of(batch, j);
+		uint32_t	rest = bit == ZKL_OP_CREATE ? ZKL_OP_LIST : 0;
+
+		assert(wanted_of(&zk->slots[i]) == (rest | bit));
+		if (j < added)
+			zkl_queue_sent(&zk->slots[i].queue, bit);
+		send_singly(zk, i, j < added ? rest : rest | bit, now);
+	}
+	batch->n = batch->ndeletions = 0;
 }

@@ -43,6 +43,24 @@ is(sql($node, q{SELECT count(*) FROM (SELECT token > lag(token) OVER (PARTITION 
 	0, 'the tokens of each lock rise');
 is(nodes_left($zk, 3), 0, 'no node is left');
 
+# One backend in a loop: its deletion waits for its next creation, and the last one goes alone
+sql($node, 'TRUNCATE tokens');
+$before = sql($node, 'SELECT requests FROM zk_session');
+sql($node, <<'END');
+DO $$
+BEGIN
+	FOR i IN 1 .. 500 LOOP
+		INSERT INTO tokens (lock, token) VALUES (0, zk_lock_acquire('own/l0'));
+		PERFORM zk_lock_release('own/l0');
+	END LOOP;
+END $$
+END
+cmp_ok(sql($node, 'SELECT requests FROM zk_session') - $before, '<', (on_etcd() ? 2 : 3) * 500,
+	'one backend in a loop: deletions travelled with creations');
+is(sql($node, q{SELECT count(*) FROM (SELECT token > lag(token) OVER (ORDER BY id) AS rises FROM tokens) t WHERE rises}),
+	499, 'each token is above the one before');
+is(nodes_left($zk, 3), 0, 'no node is left');
+
 # Directories that vanish meanwhile, as the reaper takes them: the batch fails for all, and
 # all get their locks. (On etcd there are none.)
 sql($node, 'TRUNCATE tokens');

@@ -525,6 +525,14 @@ grant(int slot)
 	answer(list, ZKL_RC_OK);
 }
 
+/* A turn at the time when the slot's deletion waits for company no longer. */
+static void
+run_when_due(int slot)
+{
+	zk->slots[slot].delete_at = Min(zk->slots[slot].delete_at, zkl_now());
+	(void) zkl_zookeeper.run(zk);
+}
+
 /* ------------------------------------------------------------------------
  * Tests
  * ------------------------------------------------------------------------
@@ -543,7 +551,7 @@ test_deletion_in_second_pass(void)
 	CHECK_INT(zk->slots[0].step == SLOT_GRANTED && zk->slots[1].step == SLOT_GRANTED, 1,
 			  "two locks are granted");
 	zkl_zookeeper.let_go(zk, 1);
-	(void) zkl_zookeeper.run(zk);
+	run_when_due(1);
 	answer_all(ZKL_KIND_DELETE, 1);
 	drain();
 
@@ -565,8 +573,118 @@ test_deletion_in_second_pass(void)
 	}
 	CHECK(!made_again, "a_deletion_in_a_batch_of_creations: it is in none");
 	CHECK(request_of(ZKL_KIND_CREATE, 2) != NULL, "what was wanted beside it is created");
-	(void) zkl_zookeeper.run(zk);
+	run_when_due(0);
 	CHECK(request_of(ZKL_KIND_DELETE, 0) != NULL, "and the deletion goes with the next turn");
+	end();
+}
+
+/*
+ * Slot 0 has had lock "a" and given it back. Its deletion is held back, and for longer than this
+ * test can be late.
+ */
+static void
+begin_with_deletion_held_back(void)
+{
+	begin();
+	want(0, "a");
+	grant(0);
+	zkl_zookeeper.let_go(zk, 0);
+	if (zk->slots[0].delete_at != 0)
+		zk->slots[0].delete_at += ZKL_MS(600000);
+	(void) zkl_zookeeper.run(zk);
+}
+
+static void
+test_deletion_without_company(void)
+{
+	ZklTime		until;
+
+	begin_with_deletion_held_back();
+	CHECK(request_of(ZKL_KIND_DELETE, 0) == NULL, "the deletion of a lock that was free waits for company");
+	zk->slots[0].delete_at = zkl_now() + ZKL_COMPANY_WITHIN;
+	until = zkl_zookeeper.run(zk);
+	CHECK(until <= zk->slots[0].delete_at || request_of(ZKL_KIND_DELETE, 0) != NULL,
+		  "a_deletion_that_was_forgotten: the worker sleeps no longer than that");
+	run_when_due(0);
+	CHECK(request_of(ZKL_KIND_DELETE, 0) != NULL, "and then it goes alone");
+	end();
+
+	begin();
+	want(0, "a");
+	grant(0);
+	zk->slots[0].waited = true;
+	zkl_zookeeper.let_go(zk, 0);
+	CHECK_INT(zk->slots[0].delete_at, 0, "that of a lock which others want does not wait");
+	end();
+}
+
+/* The deletion and the next creation in one batch, whose parts are answered with these. */
+static void
+answer_batch_of_both(int deleted, int created)
+{
+	Request    *request;
+	ZklBatchItem *items;
+
+	begin_with_deletion_held_back();
+	want(1, "a");
+	(void) zkl_zookeeper.run(zk);
+	request = request_of(ZKL_KIND_BATCH, -1);
+	items = request->op->batch->items;
+	CHECK(request->op->batch->n == 2 && items[0].slot == 0 && items[1].slot == 1 &&
+		  request < request_of(ZKL_KIND_LIST, 1), "one batch deletes and then creates, and the listing follows");
+	items[0].rc = deleted;
+	items[1].rc = created;
+	snprintf(items[1].node, sizeof(items[1].node), "_c_%s-lock-0000000002", saved[1].request);
+	answer(request, deleted == ZKL_RC_NOT_EXECUTED ? created : deleted);
+	CHECK_INT(zk->ncreate_batches, 0, "it is under way no more");
+}
+
+static void
+test_deletion_with_creation(void)
+{
+	answer_batch_of_both(ZKL_RC_OK, ZKL_RC_OK);
+	CHECK(zk->slots[0].step == SLOT_FREE && zk->slots[1].queue.state == ZKL_QUEUE_QUEUED,
+		  "each hears of its own part");
+	end();
+
+	answer_batch_of_both(ZKL_RC_NOT_EXECUTED, ZKL_RC_NOAUTH);
+	run_when_due(0);
+	CHECK(request_of(ZKL_KIND_DELETE, 0) != NULL, "a deletion that failed with a creation goes again, alone");
+	end();
+
+	answer_batch_of_both(ZKL_RC_NONODE, ZKL_RC_NOT_EXECUTED);
+	answer_all(ZKL_KIND_LIST, 1);
+	(void) zkl_zookeeper.run(zk);
+	CHECK(zk->slots[0].step == SLOT_FREE && request_of(ZKL_KIND_CREATE, 1) != NULL,
+		  "and so does a creation that failed with a deletion");
+	end();
+
+	answer_batch_of_both(ZKL_RC_CONNECTIONLOSS, ZKL_RC_CONNECTIONLOSS);
+	CHECK(zk->slots[0].queue.state == ZKL_QUEUE_DELETING && zk->slots[1].queue.state == ZKL_QUEUE_UNSURE,
+		  "without an answer neither is taken for done, nor for not done");
+	end();
+}
+
+static void
+test_deletion_is_not_overtaken(void)
+{
+	ZklQuestion question = {.kind = ZKL_QUESTION_QUEUE, .place = 1, .serial = 7, .name = "a"};
+	const Request *deletion;
+
+	begin_with_deletion_held_back();
+	zkl_zookeeper.ask(zk, &question);
+	(void) zkl_zookeeper.run(zk);
+	deletion = request_of(ZKL_KIND_DELETE, 0);
+	CHECK(deletion != NULL && deletion[-1].op == NULL && deletion < &requests[nrequests - 1],
+		  "a_question_that_saw_a_released_lock: the deletion goes before it");
+	end();
+
+	/* its directory is not known, so it goes into no batch */
+	begin_with_deletion_held_back();
+	want(1, "b");
+	(void) zkl_zookeeper.run(zk);
+	deletion = request_of(ZKL_KIND_DELETE, 0);
+	CHECK(deletion != NULL && deletion < request_of(ZKL_KIND_CREATE, 1), "and before a creation that goes alone");
 	end();
 }
 
@@ -871,6 +989,9 @@ main(void)
 	test_chroot_in_budget();
 	test_suspect_is_not_adopted();
 	test_deletion_in_second_pass();
+	test_deletion_without_company();
+	test_deletion_with_creation();
+	test_deletion_is_not_overtaken();
 	test_withdrawn();
 	test_notes();
 	test_notes_of_sessions();
