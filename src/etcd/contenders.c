@@ -155,7 +155,7 @@ leave(Etcd *etcd, int i)
 		slot->heir_created = etcd->slots[next].queue.created;
 		etcd_tell(etcd, next);
 	}
-	/* whoever waits on another server waits for the successor, if there is one */
+	/* who waits on another server waits for the successor, if there is one */
 	if (slot->want.mode != ZKL_MODE_PERMIT && (next != -1 || !slot->waited) &&
 		(slot->place == -1 || etcd->places[slot->place].behind == -1))
 		slot->delete_at = zkl_now() + ZKL_COMPANY_WITHIN;

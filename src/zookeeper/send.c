@@ -161,7 +161,7 @@ deletions_due(Zk *zk, ZklTime now)
 	return due;
 }
 
-/* Is a node to be made in this slot's directory already? The two would have one czxid, and so one token. */
+/* Does the batch make a node in this slot's directory? Two would have the same token. */
 static bool
 has_same_dir(const Zk *zk, const Gathered *batch, const Slot *slot)
 {

@@ -52,6 +52,7 @@ BEGIN
 	FOR i IN 1 .. 500 LOOP
 		INSERT INTO tokens (lock, token) VALUES (0, zk_lock_acquire('own/l0'));
 		PERFORM zk_lock_release('own/l0');
+		COMMIT;    -- the lock of a transaction that has written goes only now
 	END LOOP;
 END $$
 END
