@@ -15,7 +15,7 @@ use BenchRuns;
 use BenchServer;
 use ZkProcess;
 
-our @EXPORT = qw(spent with_costs disk_latency count_calls);
+our @EXPORT = qw(spent pgbench_backends account costs_between with_costs disk_latency count_calls);
 
 my $work = $ENV{ZKLOCK_WORK};
 
@@ -47,60 +47,80 @@ sub machine
 	return (sum(@f[ 0 .. 7 ]) - $idle, sum(@f[ 0 .. 7 ]));
 }
 
-# with_costs($server, %options): pgbench with these options, and in the result for each actor
-# cpu_ACTOR, microseconds per transaction, kernel_ACTOR, the part of it in the kernel, and
-# sleeps_ACTOR per transaction; the worker's requests; and how much of the machine was busy, by
-# whomever. All from the middle of the run: the start and the end of so many backends cost more than
-# their transactions.
+sub pgbench_backends
+{
+	my ($server) = @_;
+	return split ' ', $server->query(q{SELECT string_agg(pid::text, ' ') FROM pg_stat_activity WHERE application_name = 'pgbench'});
+}
+
+# account(\@servers, \@backends, \@pgbenches): what each actor has spent so far. The servers have one
+# coordinator.
+sub account
+{
+	my ($servers, $backends, $pgbenches) = @_;
+	my $coordinator = $servers->[0]->coordinator;
+	my @workers = map { $_->worker } @$servers;
+	my $main = sub { return map { "/proc/$_/task/$_" } @_ };
+	my $threads = sub { return map { glob "/proc/$_/task/*" } @_ };
+	my ($busy, $total) = machine();
+	return {
+		worker => spent($main->(@workers)),
+		library => spent(grep { !m{/(\d+)/task/\1$} } $threads->(@workers)),
+		backends => spent($main->(@$backends)),
+		coordinator => spent($threads->(map { $coordinator->pid($_) } $coordinator->all)),
+		pgbench => spent($threads->(map { $_->{pid} } @$pgbenches)),
+		requests => sum(map { $_->query('SELECT requests FROM zk_session') } @$servers),
+		busy => $busy,
+		total => $total,
+		time => time,
+	};
+}
+
+# costs_between($before, $after, $n): of two accounts with so many cycles between them, for each
+# actor cpu_ACTOR, microseconds per cycle, kernel_ACTOR, the part of it in the kernel, and
+# sleeps_ACTOR per cycle; the workers' requests; and how much of the machine was busy, by whomever.
+sub costs_between
+{
+	my ($before, $after, $n) = @_;
+	my %costs;
+	foreach my $actor (ACTORS)
+	{
+		my %d = map { $_ => $after->{$actor}{$_} - $before->{$actor}{$_} } keys %{ $after->{$actor} };
+		$costs{"cpu_$actor"} = 1e6 * $d{cpu} / $n;
+		$costs{"sleeps_$actor"} = $d{sleeps} / $n;
+		# of a few ticks the parts are chance
+		$costs{"kernel_$actor"} = $d{kernel} / ($d{user} + $d{kernel}) if $d{user} + $d{kernel} >= 20;
+	}
+	$costs{cpu_server} = $costs{cpu_worker} + $costs{cpu_library};
+	$costs{requests} = ($after->{requests} - $before->{requests}) / $n;
+	$costs{busy} = ($after->{busy} - $before->{busy}) / max(1, $after->{total} - $before->{total});
+	return %costs;
+}
+
+# with_costs($server, %options): pgbench with these options, and in the result the costs of a
+# transaction. All from the middle of the run: the start and the end of so many backends cost more
+# than their transactions.
 sub with_costs
 {
 	my ($server, %opt) = @_;
-	my $coordinator = $server->coordinator;
-	my $worker = $server->worker;
-	my $backends = q{SELECT coalesce(string_agg(pid::text, ' '), '') FROM pg_stat_activity WHERE application_name = 'pgbench'};
 	my $ends = time + $opt{seconds};
 	my $pgbench = $server->pgbench_start(%opt);
-	my @pids;
+	my @backends;
 	for (my $until = time + 30; time < $until; sleep 0.02)
 	{
-		@pids = split ' ', $server->query($backends);
-		last if @pids == $opt{clients};
+		@backends = pgbench_backends($server);
+		last if @backends == $opt{clients};
 	}
-	my $now = sub {
-		my ($busy, $total) = machine();
-		return {
-			worker => spent("/proc/$worker/task/$worker"),
-			library => spent(grep { $_ ne "/proc/$worker/task/$worker" } glob "/proc/$worker/task/*"),
-			backends => spent(map { "/proc/$_/task/$_" } @pids),
-			coordinator => spent(map { glob "/proc/" . $coordinator->pid($_) . '/task/*' } $coordinator->all),
-			pgbench => spent(glob "/proc/$pgbench->{pid}/task/*"),
-			requests => $server->query('SELECT requests FROM zk_session'),
-			busy => $busy,
-			total => $total,
-			time => time,
-		};
-	};
 	my $left = max(0, $ends - time);
 	sleep 0.1 * $left;
-	my $before = $now->();
+	my $before = account([$server], \@backends, [$pgbench]);
 	sleep 0.7 * $left;
-	my $after = $now->();
+	my $after = account([$server], \@backends, [$pgbench]);
 	my $result = $pgbench->finish;
 	# where the machine is so late that backends may have ended, there is nothing to say
 	return $result if $after->{time} > $ends;
 	my $n = max(1, scalar grep { $_ >= $before->{time} && $_ < $after->{time} } @{ $result->{ends} // [] });
-	foreach my $actor (ACTORS)
-	{
-		my %d = map { $_ => $after->{$actor}{$_} - $before->{$actor}{$_} } keys %{ $after->{$actor} };
-		$result->{"cpu_$actor"} = 1e6 * $d{cpu} / $n;
-		$result->{"sleeps_$actor"} = $d{sleeps} / $n;
-		# of a few ticks the parts are chance
-		$result->{"kernel_$actor"} = $d{kernel} / ($d{user} + $d{kernel}) if $d{user} + $d{kernel} >= 20;
-	}
-	$result->{cpu_server} = $result->{cpu_worker} + $result->{cpu_library};
-	$result->{requests} = ($after->{requests} - $before->{requests}) / $n;
-	$result->{busy} = ($after->{busy} - $before->{busy}) / max(1, $after->{total} - $before->{total});
-	return $result;
+	return { %$result, costs_between($before, $after, $n) };
 }
 
 # Milliseconds that a write of 4 kB to a file of ours takes until it is on disk: below it nothing

@@ -19,7 +19,7 @@ use EtcdCluster;
 use ZkEnsemble;
 
 our @EXPORT = qw($seconds $runs @coordinators $most_nodes $work
-  stage progress take_turns ensemble stop_ensembles curator kazoo bare go_etcd cycle zklock);
+  stage progress take_turns start_ensemble ensemble stop_ensembles curator kazoo bare go_etcd cycle zklock);
 
 # What bench/run asks for: how long one measurement takes, how many there are of each kind, and on
 # which coordinators: zookeeper, etcd; and whether they have three nodes at most, or one.
@@ -58,35 +58,32 @@ sub take_turns
 		push @{ $all{$_} }, $code{$_}->($seconds) foreach @names;
 		push @names, shift @names;
 	}
-	my %result;
-	foreach my $name (@names)
-	{
-		my %fields = map { %$_ } @{ $all{$name} };
-		foreach my $field (grep { !ref $fields{$_} } keys %fields)
-		{
-			$result{$name}{$field} = median(grep { defined } map { $_->{$field} } @{ $all{$name} });
-		}
-		$result{$name}{all} = $all{$name};
-	}
-	return \%result;
+	return { map { $_ => { %{ medians(@{ $all{$_} }) }, all => $all{$_} } } @names };
 }
 
-# ensemble($kind, $nodes): zookeeper or etcd, with so many nodes, the same for all who ask. As in
-# production, so with fsync; ZooKeeper with the full JIT, a heap that is no worry and a tickTime of
-# 2 s, and used for a while, or the first to be measured would pay for the JIT.
+# start_ensemble($kind, $nodes, $name, $megabytes): zookeeper or etcd, with so many nodes. As in
+# production, so with fsync; ZooKeeper with the full JIT and a tickTime of 2 s. $megabytes is
+# ZooKeeper's heap or etcd's quota; without it they are no worry.
+sub start_ensemble
+{
+	my ($kind, $nodes, $name, $megabytes) = @_;
+	my @common = (nodes => $nodes, name => $name);
+	progress("starting $kind, nodes: $nodes");
+	return EtcdCluster->new(@common, fsync => 1, quota => ($megabytes // 0) * 2**20, args => ['--enable-pprof'])->start if $kind eq 'etcd';
+	return ZkEnsemble->new(@common,
+		java => [ '-Xmx' . ($megabytes // 512) . 'm', '-XX:TieredStopAtLevel=4', '-Dzookeeper.forceSync=yes', '-Dzookeeper.preAllocSize=65536' ])->start;
+}
+
+# ensemble($kind, $nodes): such a one, the same for all who ask. ZooKeeper is used for a while, or the
+# first to be measured would pay for the JIT.
 sub ensemble
 {
 	my ($kind, $nodes) = @_;
 	my $name = "$kind$nodes-";
 	return $ensemble{$name} if $ensemble{$name};
-	progress("starting $kind, nodes: $nodes");
-	return $ensemble{$name} = EtcdCluster->new(nodes => $nodes, name => $name, fsync => 1, args => ['--enable-pprof'])->start if $kind eq 'etcd';
-	my $zk = ZkEnsemble->new(
-		nodes => $nodes,
-		name => $name,
-		java => [ '-Xmx512m', '-XX:TieredStopAtLevel=4', '-Dzookeeper.forceSync=yes', '-Dzookeeper.preAllocSize=65536' ])->start;
-	curator($zk, $_, 16, 2 * max($seconds, 3)) foreach qw(own one);
-	return $ensemble{$name} = $zk;
+	my $coordinator = start_ensemble($kind, $nodes, $name);
+	curator($coordinator, $_, 16, 2 * max($seconds, 3)) foreach $kind eq 'etcd' ? () : qw(own one);
+	return $ensemble{$name} = $coordinator;
 }
 
 # stop_ensembles($one): that one, or all. Who asks for it later gets a new one.

@@ -35,7 +35,10 @@ sub tell_users
 {
 	my ($heading, $what, $zklock, $beside, $ratios) = @_;
 	push @headings, $heading unless $told{$heading};
-	push @{ $told{$heading} }, "| $what | $zklock | $beside | " . with_interval($ratios, '×') . ' |';
+	my ($low, $high) = interval(@$ratios);
+	my $ratio = @$ratios > 1 && $low <= 1 && 1 <= $high
+	  ? sprintf('no difference beyond noise (%s to %s)', number($low), number($high)) : with_interval($ratios, '×');
+	push @{ $told{$heading} }, "| $what | $zklock | $beside | $ratio |";
 	return;
 }
 
@@ -87,16 +90,17 @@ sub beside
 	return;
 }
 
-# cost($what, $result): a row of the table of CPU times, if with_costs was there
+# cost($what, $result): a row of the table of CPU times, if they were measured
 sub cost
 {
 	my ($what, $r) = @_;
-	return unless defined $r->{busy};
-	push @costs, sprintf '| %s | %.2f | %s | %s | %s | %.0f %% |', $what, $r->{requests},
+	return unless defined $r->{cpu_backends};
+	push @costs, sprintf '| %s | %.2f | %s | %s | %s | %s |', $what, $r->{requests},
 	  join(' | ', map { sprintf('%.0f', $r->{"cpu_$_"}) . (defined $r->{"kernel_$_"} ? sprintf(' (%.0f %%)', 100 * $r->{"kernel_$_"}) : '') }
 		  qw(backends worker library)),
 	  join(' | ', map { sprintf '%.0f', $r->{"cpu_$_"} } qw(coordinator pgbench)),
-	  join(' + ', map { sprintf '%.1f', $r->{"sleeps_$_"} } qw(backends worker library)), 100 * $r->{busy};
+	  join(' + ', map { sprintf '%.1f', $r->{"sleeps_$_"} } qw(backends worker library)),
+	  defined $r->{busy} ? sprintf('%.0f %%', 100 * $r->{busy}) : '';
 	return;
 }
 
@@ -226,14 +230,14 @@ sub write_pages
 	write_page('performance.md',
 		$opt{part} ? () : "# What it costs\n\n",
 		wrapped('Of times a ratio below 1 is good for zklock, of rates (/s) one above. The range in parentheses probably has the true '
-			  . 'ratio in it; where 1 is in it too, the runs show no difference. Each column is a median of its own, so the ratio '
+			  . 'ratio in it. Each column is a median of its own, so the ratio '
 			  . 'need not be the quotient of the two figures.'),
 		"\n",
 		(map { ("## $_\n\n", table('| | zklock | beside it | ratio |', @{ $told{$_} }), "\n") } @headings),
 		$opt{plots} ? ("![latency by number of connections](performance-latency.svg)\n\n",
 			"![handovers by number of waiters](performance-handover.svg)\n\n") : (),
 		wrapped('Locks are taken in a loop without pauses, and their names are used again. A release of zklock does not wait for the '
-			  . 'coordinator, those of the others do; on etcd it travels with the next request.'),
+			  . 'coordinator, those of the others do; it travels with the next request.'),
 		"\n",
 		wrapped('Coordinator, PostgreSQL and clients shared a machine, and the coordinator was one node with fsync on. Your times depend '
 			  . "on your network and your disks; the ratios do so less. $how"

@@ -13,12 +13,20 @@ use warnings;
 
 use Exporter 'import';
 
-our @EXPORT = qw(median interval ratios);
+our @EXPORT = qw(median medians interval ratios);
 
 sub median
 {
 	my @sorted = sort { $a <=> $b } @_;
 	return @sorted % 2 ? $sorted[ $#sorted / 2 ] : ($sorted[ @sorted / 2 - 1 ] + $sorted[ @sorted / 2 ]) / 2;
+}
+
+# medians(@hashes): a hash with the median of each field that is a number, over those that have it.
+sub medians
+{
+	my @all = @_;
+	my %fields = map { %$_ } @all;
+	return { map { my $field = $_; $field => median(grep { defined } map { $_->{$field} } @all) } grep { !ref $fields{$_} } keys %fields };
 }
 
 # interval(@values): two of the values, between which the median of endlessly many runs lies with a

@@ -134,9 +134,10 @@ sub wait_until
 	transactions	how many of each client
 	define			variables: { name => value }
 	log				0: no latencies, which cost a line in a file for each transaction
+	may_fail		1: clients may end with an error
 
-Returns { rate, and from the log median, p99 (microseconds), ends (when each transaction
-was over, sorted) }. Prepared statements.
+Returns { rate, done (how many transactions), error (the first, if any), and from the log median,
+p99 (microseconds), ends (when each transaction was over, sorted) }. Prepared statements.
 
 =item $server->pgbench_start(%options), $pgbench->finish
 
@@ -178,7 +179,7 @@ sub pgbench_start
 		open STDERR, '>&', \*STDOUT;
 		exec @call, 'postgres' or POSIX::_exit(127);
 	}
-	return bless { pid => $pid, base => $base }, 'BenchServer::Pgbench';
+	return bless { pid => $pid, base => $base, may_fail => $opt{may_fail} }, 'BenchServer::Pgbench';
 }
 
 # Run a command whose output is of interest only when it fails.
@@ -280,9 +281,11 @@ sub finish
 	my ($self) = @_;
 	waitpid $self->{pid}, 0;
 	my $said = BenchServer::slurp("$self->{base}.out");
-	croak "pgbench failed:\n$said" unless $? == 0 && $said !~ /^number of failed transactions: [1-9]/m;
+	croak "pgbench failed:\n$said" unless $self->{may_fail} || ($? == 0 && $said !~ /^number of failed transactions: [1-9]/m);
 
 	my %result = $said =~ /^tps = ([\d.]+)/m ? (rate => $1) : ();
+	$result{done} = $1 if $said =~ /^number of transactions actually processed: (\d+)/m;
+	$result{error} = $1 if $said =~ /ERROR: +(.*)/;
 	my (@took, @ends);
 	foreach my $file (glob "$self->{base}.[0-9]*")
 	{

@@ -23,6 +23,8 @@ use constant {
 	CLIENTS => 16,    # each
 	HELD => 8000,
 	QUEUE => 20_000,
+	SMALL => 32,    # megabytes of heap or of quota, of the ensemble that is broken
+	PATIENCE => 240,    # seconds within which it has to be
 };
 
 my %rows;
@@ -30,6 +32,7 @@ my %rows;
 sub section_capacity
 {
 	my @products = map { measure_capacity(ensemble($_, $most_nodes)) } @coordinators;
+	measure_breaking($_) foreach @coordinators;
 	my $row = sub { my ($what, $field) = @_; return "| $what | " . join(' | ', map { $rows{$_}{$field} // '' } @products) . ' |'; };
 	write_capacity(\@products,
 		$row->('**A server** that only keeps its session', 'server'),
@@ -47,7 +50,11 @@ sub section_capacity
 		$row->('directories of such names that the ensemble removes', 'removed'),
 		$row->('**A lock that is held**: heap of the node, without garbage', 'memory'),
 		$row->('so a gigabyte of that is', 'held'),
-		$row->(sprintf('**A new waiter** behind %s others: until it knows its place', number(QUEUE)), 'place'));
+		$row->(sprintf('**A new waiter** behind %s others: until it knows its place', number(QUEUE)), 'place'),
+		$row->(sprintf('**Until it breaks**: one node with %d MB of heap, or of quota; cycles with new names', SMALL), 'broke'),
+		$row->('the first error', 'error'),
+		$row->('a lock that was held all the time, a session timeout later', 'kept'),
+		$row->('so a gigabyte is used up by', 'lasts'));
 	return;
 }
 
@@ -195,6 +202,40 @@ sub measure_capacity
 	return $product;
 }
 
+# Cycles with new names, as fast as they go, until a small ensemble refuses them or answers no more.
+sub measure_breaking
+{
+	my ($kind) = @_;
+	stage('capacity', $kind, 'until it breaks');
+	my $coordinator = start_ensemble($kind, 1, "small-$kind-", SMALL);
+	my $r = $rows{ $coordinator->product };
+	my $server = BenchServer->new('a', coordinator => $coordinator);
+	my $holder = $server->session;
+	$holder->query(q{SELECT zk_lock_acquire('kept')});
+	my $script = "\\set n random(1, 1000000000000)\nSELECT zk_lock_acquire('new/' || :n, timeout => '10 s');\nSELECT zk_lock_release('new/' || :n);\n";
+	my ($start, $done, $error) = (time, 0);
+	until ($error || time > $start + PATIENCE)
+	{
+		my $load = $server->pgbench(script => $script, clients => CLIENTS, seconds => 1, log => 0, may_fail => 1);
+		$done += $load->{done};
+		$error = $load->{error};
+		# etcd does not look at its quota for the keys of locks. It does for the lease of a server that starts.
+		$coordinator->v3('lease/grant', { TTL => '10' }) if $kind eq 'etcd';
+	}
+	$r->{broke} = sprintf '%s %s, in %.0f s', $error ? 'after' : 'not within', number($done), time - $start;
+	if ($error)
+	{
+		$r->{error} = $error =~ s/"new\/\d+"/"…"/r;
+		$r->{lasts} = thousands($done * 1024 / SMALL) . ' of them';
+		sleep $server->query(q{SELECT setting::int / 1000 FROM pg_settings WHERE name = 'zklock.session_timeout'});
+		$r->{kept} = $server->query(q{SELECT state FROM zk_locks WHERE name = 'kept'});
+	}
+	$holder->close;
+	$server->stop;
+	$coordinator->stop;
+	return;
+}
+
 # So many others stand there.
 sub fill_queue
 {
@@ -222,15 +263,16 @@ sub write_capacity
 **On ZooKeeper** new names (`'order/' || id`) break first. Each leaves a directory, of which the leader removes at most 10,000
 in a minute (the Java property `znode.container.maxPerMinute`). At a higher rate they pile up in the heap, and a node that has
 no more heap stops answering. Raise that property, or map the ids to a fixed number of names. With names that are used again
-it is the disk: all nodes write twice in a cycle, a slow fsync ends that before the processor does, and the log grows until
+it is the disk: all nodes write twice for a lock that is taken by itself, a slow fsync ends that before the processor does, and the log grows until
 `autopurge` comes. A single server is refused more than 900 kB of paths, some 9,000 locks. Others who read the whole queue of
 one lock, as Curator does, take no answer above 1 MB, which some 17,000 contenders need; zklock does.
 END
 		etcd => <<'END',
 **On etcd** the first to break is the database: history grows with each cycle until it is compacted, and at 2 GB, unless
-`--quota-backend-bytes` says otherwise, nobody gets a lock any more. With a retention of one hour it holds up to two hours of
-history. Who goes on at a higher rate than the table says needs a shorter retention or a larger quota; longer names take more.
-Then the disk, as on ZooKeeper. A lock's queue cannot have more than some 100,000 contenders, since answers above 64 MB are
+`--quota-backend-bytes` says otherwise, etcd raises its alarm and nobody gets a lock any more. The alarm may come late
+([etcd.md](etcd.md)); for the table a lease was asked for each second. With a retention of one hour the database holds up to two
+hours of history. Who goes on at a higher rate than the table says needs a shorter retention or a larger quota; longer names take
+more. Then the disk, as on ZooKeeper. A lock's queue cannot have more than some 100,000 contenders, since answers above 64 MB are
 not taken.
 END
 	);
@@ -238,8 +280,8 @@ END
 		"# How much one ensemble carries\n\n",
 		wrapped('One ensemble serves many PostgreSQL servers. What it carries is a matter of the node that has most to do, the leader. '
 			  . 'What one more server, lock or cycle (a lock taken and given back) costs that node was measured, the cycles as fast as they '
-			  . 'go on this machine. Rows that begin with "so" are extrapolated from that, and so is what breaks first: no ensemble '
-			  . 'was run until it broke.'),
+			  . 'go on this machine; and a small node was run until it broke. Rows that begin with "so" are extrapolated from that, '
+			  . 'in proportion.'),
 		"\n", table('| | ' . join(' | ', @$products) . ' |', @rows), "\n",
 		wrapped('Plan by the cycles of single connections: only requests that one server makes at the same moment travel together. '
 			  . 'Leave half of the processor free, since a busy node answers late, and late answers shorten leases. Give a node at least '

@@ -23,6 +23,7 @@ sub section_commit
 	my $server = BenchServer->new('a', coordinator => ensemble($coordinators[0], 1));
 	my %first = (
 		without => q{SELECT zk_lock_acquire('a/lock'); SELECT zk_lock_release('a/lock'); SELECT pg_sleep(0.002)},
+		kept => q{SELECT zk_lock_acquire('a/lock'); SELECT pg_sleep(0.002)},
 		with => q{SELECT zk_xact_lock_acquire('a/lock'); SELECT pg_sleep(0.002)});
 	my $processors = () = BenchServer::slurp('/proc/cpuinfo') =~ /^processor\b/mg;
 	my ($all, $rest) = ('0-' . ($processors - 1), '1-' . ($processors - 1));
@@ -43,7 +44,8 @@ sub section_commit
 				foreach my $kind (@kinds)
 				{
 					my $write = $sort eq 'write' ? 'INSERT INTO written VALUES (1);' : '';
-					my $answer = $session->query("BEGIN;\n$first{$kind};\n$write\n\\timing on\nCOMMIT;\n\\timing off\nSELECT 1");
+					my $after = $kind eq 'kept' ? q{SELECT zk_lock_release('a/lock')} : 'SELECT 1';
+					my $answer = $session->query("BEGIN;\n$first{$kind};\n$write\n\\timing on\nCOMMIT;\n\\timing off\n$after");
 					my ($ms) = $answer =~ /^Time: ([\d.,]+) ms/m or die "no time in: $answer";
 					push @{ $took{$kind} }, 1000 * $ms;
 				}
@@ -58,6 +60,9 @@ sub section_commit
 			goal("what a transaction-level lock adds to COMMIT, $what{$sort}, " . ($apart ? 'the worker on another processor' : 'wherever the kernel puts the worker'),
 				us($r->{with}) . ', without ' . us($r->{without}), [ map { $_->{with} - $_->{without} } @{ $r->{all} } ],
 				'<=', $apart || $processors == 1 ? 5 : undef, unit => 'µs');
+			goal('the same with a backend-level lock that is kept: the checks, and no release',
+				us($r->{kept}) . ', without ' . us($r->{without}), [ map { $_->{kept} - $_->{without} } @{ $r->{all} } ], '<=', undef, unit => 'µs')
+			  if $apart || $processors == 1;
 		}
 		my $r = $turns->{0};
 		tell_users('Around the locks', 'COMMIT of a transaction that writes and holds a lock', us($r->{with}), 'without a lock: ' . us($r->{without}),
@@ -65,10 +70,10 @@ sub section_commit
 		  if $sort eq 'write';
 	}
 	$server->stop;
-	note('COMMIT does not wait for the coordinator: the release is a note in shared memory and a signal to the worker, which costs '
-		. 'more where it has to wake a processor. Where the kernel puts the worker on the backend\'s own, the answer waits until the worker has sent the release. '
-		. 'Why a transaction that writes pays more than one that reads has not been traced. "Without" has given its lock back before. '
-		. 'Measured on ' . $server->coordinator->product . '.');
+	note('COMMIT does not wait for the coordinator. What a lock adds beyond the checks, which the row of the lock that is kept shows alone, '
+		. 'is the release: a note in shared memory and a signal to the worker. That has to wake a processor, which is dear in a virtual '
+		. 'machine; or the kernel puts the worker on the backend\'s own, and the answer waits for its turn. '
+		. '"Without" has given its lock back before. Measured on ' . $server->coordinator->product . '.');
 	return;
 }
 

@@ -42,11 +42,8 @@ sub section_single
 	beside('`pg_advisory_lock` and unlock in the same database: no other server sees it', $r->{advisory});
 	beside('`SELECT 1` twice: what two statements take that do nothing', $r->{nothing});
 	note('One backend: beyond two statements that do nothing it is one flight to the coordinator, which takes a write to the quorum.');
-	note('One backend on ZooKeeper: the deletion goes before that. zklock does not wait for it, but the ensemble has to write it first.')
-	  if grep { $_ eq 'zookeeper' } @coordinators;
-	note(q(One backend on etcd: a key is deleted by the transaction that makes the next one. Go's Mutex makes two of them, one after )
-		. 'the other, and they are most of a cycle.')
-	  if grep { $_ eq 'etcd' } @coordinators;
+	note('One backend: a contender is deleted by the transaction that makes the next one. The others make two of them, one after the other. '
+		. 'That halves the writes and not the cycle: the two statements, and the way through the worker, come on top of one.');
 	return;
 }
 

@@ -5,12 +5,15 @@
 use strict;
 use warnings;
 
-use List::Util qw(sum);
 use Time::HiRes qw(time sleep);
+use BenchCost;
 use BenchMeasure;
 use BenchPage;
 use BenchRuns;
 use BenchServer;
+
+# So many handovers at either end of the long queue are timed apart: they differ in its length alone.
+use constant STRETCH => 100;
 
 sub section_thousand
 {
@@ -18,6 +21,9 @@ sub section_thousand
 	note('1,000 waiters: all are there before the first handover and nobody comes back. '
 		. 'Each waits for the one before it, so a release wakes one, whatever the number.');
 	note('1,000 waiters: those of the two servers stand in turn, as the 16 do, so each handover goes by way of the coordinator.');
+	note('1,000 waiters: a request costs more in a long queue. That his predecessor has gone does not tell a waiter of another server that '
+		. 'he is the first, since that one may have given up; so he looks at the queue. ZooKeeper answers with all its names, and etcd reads '
+		. 'all its keys to sort them by revision. Besides, each backend that waits wakes up now and then, to see that its client is there.');
 	return;
 }
 
@@ -42,7 +48,6 @@ SELECT zk_lock_release('thousand');
 \set through true
 \endif
 END
-	my $requests = sub { return sum(map { $_->query('SELECT requests FROM zk_session') } @servers) };
 	my $run_through = sub {
 		my ($waiters) = @_;
 		my @gates = map { $_->session } @servers;
@@ -60,23 +65,26 @@ END
 			}
 		}
 		sleep 0.5;
-		my $before = $requests->();
+		my @actors = (\@servers, [ map { pgbench_backends($_) } @servers ], \@load);
+		my $before = account(@actors);
 		$holder->query(q{SELECT zk_lock_release('thousand')});
 		$_->wait_until('SELECT count(*) = 0 FROM zk_locks', 600) foreach @servers;
-		my $sent = $requests->() - $before;
+		my $after = account(@actors);
 		$_->query('SELECT pg_advisory_unlock(1)') foreach @gates;
 		# the second transactions of all end together, after these
 		my @ends = sort { $a <=> $b } map { @{ $_->finish->{ends} } } @load;
 		splice @ends, $waiters;
 		$_->close foreach @gates, $holder;
-		return { handover => 1e6 * ($ends[-1] - $ends[0]) / ($waiters - 1), requests => $sent / $waiters };
+		my $pace = sub { return 1e6 * ($_[-1] - $_[0]) / $#_ };
+		return {
+			handover => $pace->(@ends),
+			$waiters > STRETCH ? (first => $pace->(@ends[ 0 .. STRETCH ]), last => $pace->(@ends[ -1 - STRETCH .. -1 ])) : (),
+			costs_between($before, $after, $waiters)
+		};
 	};
 	stage('thousand', $product);
 	my $r = take_turns($runs,
-		few => sub {
-			my @all = map { $run_through->(16) } 1 .. 10;
-			return { map { my $field = $_; $field => median(map { $_->{$field} } @all) } qw(handover requests) };
-		},
+		few => sub { return medians(map { $run_through->(16) } 1 .. 10) },
 		many => sub { return $run_through->(1000) });
 	$_->stop foreach @servers;
 
@@ -85,6 +93,15 @@ END
 		us($many->{handover}) . ', with 16 ' . us($few->{handover}), [ ratios($r, 'many', 'few', 'handover') ], '<=', 1.2);
 	goal("the same: requests to $product per handover, which shows who is woken",
 		number($many->{requests}) . ', with 16 ' . number($few->{requests}), [ ratios($r, 'many', 'few', 'requests') ], '<=', 1.1);
+	goal(sprintf('the same: the first %d handovers, while the queue is long, beside the last, when it is short', STRETCH),
+		us($many->{first}) . ', the last ' . us($many->{last}), [ map { $_->{first} / $_->{last} } @{ $many->{all} } ]);
+	my %more = map { $_ => us($many->{"cpu_$_"} - $few->{"cpu_$_"}) } qw(coordinator server backends pgbench);
+	note("1,000 waiters on $product, CPU time in a handover beyond that with 16: $product $more{coordinator}, the workers $more{server}, "
+		. "the backends $more{backends}, pgbench $more{pgbench}.");
+	# the machine is busy with the accounts, too
+	delete $_->{busy} foreach $few, $many;
+	cost("16 waiters of two servers, $product", $few);
+	cost("1,000 waiters of two servers, $product", $many);
 	tell_users('Around the locks', "A handover from one server to another, 1,000 waiting, on $product", us($many->{handover}),
 		'16 waiting: ' . us($few->{handover}), [ ratios($r, 'many', 'few', 'handover') ]);
 	return;
