@@ -40,13 +40,14 @@ sub fault
 	return run_fault(fault => $fault, zk => $zk, servers => \@servers, %f);
 }
 
-# The holders can reach no other node.
+# The holders can reach no other node. One of them may have gone there since move_to(): a change of
+# leader can swallow a request, and the worker tries the next node a second later.
 sub alone
 {
 	my ($node, @how) = @_;
 	my @others = grep { $_ != $node } $zk->all;
 	return (
-		cause => sub { $zk->proxy($_, 'refuse') foreach @others; $zk->isolate($node, @how) },
+		cause => sub { $zk->proxy($_, 'refuse'), $zk->proxy($_, 'cut') foreach @others; $zk->isolate($node, @how) },
 		cure => sub { $zk->rejoin($node); $zk->proxy($_, 'accept') foreach @others });
 }
 
