@@ -68,7 +68,7 @@ sub new
 	if ($opt{coordinator})
 	{
 		$self->query('CREATE EXTENSION zklock');
-		$self->wait_until(q{SELECT state = 'connected' AND lease_left > '1 s' FROM zk_session});
+		$self->wait_for_lease;
 	}
 	return $self;
 }
@@ -83,6 +83,19 @@ sub stop
 	command('rm', '-rf', $self->{dir});
 	return;
 }
+
+# With the library, or without. For a server that has a coordinator.
+sub restart
+{
+	my ($self, $preloaded) = @_;
+	(delete $self->{session})->close if $self->{session};
+	command($self->{pg_ctl}, '-w', '-t', 120, '-m', 'fast', '-D', $self->{dir}, '-l', "$self->{dir}/log",
+		'-o', '-c shared_preload_libraries=' . ($preloaded ? 'zklock' : ''), 'restart');
+	$self->wait_for_lease if $preloaded;
+	return;
+}
+
+sub wait_for_lease { my ($self) = @_; return $self->wait_until(q{SELECT state = 'connected' AND lease_left > '1 s' FROM zk_session}); }
 
 sub coordinator { my ($self) = @_; return $self->{coordinator}; }
 sub port { my ($self) = @_; return $self->{port}; }

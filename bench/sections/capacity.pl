@@ -25,6 +25,7 @@ use constant {
 	QUEUE => 20_000,
 	SMALL => 32,    # megabytes of heap or of quota, of the ensemble that is broken
 	PATIENCE => 240,    # seconds within which it has to be
+	CRAWL => 5,    # so many seconds in a row at a tenth of the best rate count as broken
 };
 
 my %rows;
@@ -52,7 +53,7 @@ sub section_capacity
 		$row->('so a gigabyte of that is', 'held'),
 		$row->(sprintf('**A new waiter** behind %s others: until it knows its place', number(QUEUE)), 'place'),
 		$row->(sprintf('**Until it breaks**: one node with %d MB of heap, or of quota; cycles with new names', SMALL), 'broke'),
-		$row->('the first error', 'error'),
+		$row->('how that shows', 'error'),
 		$row->('a lock that was held all the time, a session timeout later', 'kept'),
 		$row->('so a gigabyte is used up by', 'lasts'));
 	return;
@@ -202,7 +203,7 @@ sub measure_capacity
 	return $product;
 }
 
-# Cycles with new names, as fast as they go, until a small ensemble refuses them or answers no more.
+# Cycles with new names, as fast as they go, until a small ensemble refuses them, or hardly answers.
 sub measure_breaking
 {
 	my ($kind) = @_;
@@ -213,20 +214,25 @@ sub measure_breaking
 	my $holder = $server->session;
 	$holder->query(q{SELECT zk_lock_acquire('kept')});
 	my $script = "\\set n random(1, 1000000000000)\nSELECT zk_lock_acquire('new/' || :n, timeout => '10 s');\nSELECT zk_lock_release('new/' || :n);\n";
-	my ($start, $done, $error) = (time, 0);
+	my ($start, $done, $full, $error, @rates) = (time, 0);
 	until ($error || time > $start + PATIENCE)
 	{
 		my $load = $server->pgbench(script => $script, clients => CLIENTS, seconds => 1, log => 0, may_fail => 1);
 		$done += $load->{done};
 		$error = $load->{error};
+		push @rates, $load->{rate} // 0;
 		# etcd does not look at its quota for the keys of locks. It does for the lease of a server that starts.
-		$coordinator->v3('lease/grant', { TTL => '10' }) if $kind eq 'etcd';
+		$full //= $done if $kind eq 'etcd' && defined $coordinator->v3('lease/grant', { TTL => '10' })->{error};
+		# A JVM whose heap is full may go on for minutes, and do little but collect garbage.
+		last if @rates > CRAWL && max(@rates[ -1 * CRAWL .. -1 ]) < max(@rates) / 10;
 	}
-	$r->{broke} = sprintf '%s %s, in %.0f s', $error ? 'after' : 'not within', number($done), time - $start;
-	if ($error)
+	my $broke = $error || time <= $start + PATIENCE;
+	$full //= $done;
+	$r->{broke} = ($broke ? 'after ' : 'not within ') . number($full);
+	if ($broke)
 	{
-		$r->{error} = $error =~ s/"new\/\d+"/"…"/r;
-		$r->{lasts} = thousands($done * 1024 / SMALL) . ' of them';
+		$r->{error} = $error ? $error =~ s/"new\/\d+"/"…"/r : sprintf 'cycles fall from %s to %s', map { per_second($_) } max(@rates), $rates[-1];
+		$r->{lasts} = thousands($full * 1024 / SMALL) . ' of them';
 		sleep $server->query(q{SELECT setting::int / 1000 FROM pg_settings WHERE name = 'zklock.session_timeout'});
 		$r->{kept} = $server->query(q{SELECT state FROM zk_locks WHERE name = 'kept'});
 	}
@@ -262,7 +268,7 @@ sub write_capacity
 		ZooKeeper => <<'END',
 **On ZooKeeper** new names (`'order/' || id`) break first. Each leaves a directory, of which the leader removes at most 10,000
 in a minute (the Java property `znode.container.maxPerMinute`). At a higher rate they pile up in the heap, and a node that has
-no more heap stops answering. Raise that property, or map the ids to a fixed number of names. With names that are used again
+no more heap crawls, or stops answering. Raise that property, or map the ids to a fixed number of names. With names that are used again
 it is the disk: all nodes write twice for a lock that is taken by itself, a slow fsync ends that before the processor does, and the log grows until
 `autopurge` comes. A single server is refused more than 900 kB of paths, some 9,000 locks. Others who read the whole queue of
 one lock, as Curator does, take no answer above 1 MB, which some 17,000 contenders need; zklock does.

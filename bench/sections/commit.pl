@@ -12,8 +12,9 @@ use BenchRuns;
 use BenchServer;
 
 # COMMIT as psql's client sees it, of transactions that differ in one thing: whether the lock that
-# they took is held still. So both have had the coordinator write to its disk, which makes the next
-# write of PostgreSQL's to the same disk faster; and both have rested. They take turns one by one.
+# they took is held still. A write of the coordinator's makes the next one of PostgreSQL's to the same
+# disk faster, so all end with the same: another lock taken and given back, and a rest in which its
+# deletion is done. They take turns one by one.
 #
 # The release wakes the worker. Where both are on one processor, the kernel lets the worker go first,
 # and the answer to COMMIT waits for it. So it is measured with the worker on a processor of its own
@@ -22,9 +23,10 @@ sub section_commit
 {
 	my $server = BenchServer->new('a', coordinator => ensemble($coordinators[0], 1));
 	my %first = (
-		without => q{SELECT zk_lock_acquire('a/lock'); SELECT zk_lock_release('a/lock'); SELECT pg_sleep(0.002)},
-		kept => q{SELECT zk_lock_acquire('a/lock'); SELECT pg_sleep(0.002)},
-		with => q{SELECT zk_xact_lock_acquire('a/lock'); SELECT pg_sleep(0.002)});
+		without => cycle(q{'a/lock'}),
+		kept => q{SELECT zk_lock_acquire('a/lock');},
+		with => q{SELECT zk_xact_lock_acquire('a/lock');});
+	my $then = cycle(q{'a/other'}) . 'SELECT pg_sleep(0.005)';
 	my $processors = () = BenchServer::slurp('/proc/cpuinfo') =~ /^processor\b/mg;
 	my ($all, $rest) = ('0-' . ($processors - 1), '1-' . ($processors - 1));
 	my %what = (read => 'a transaction that only reads', write => 'a transaction that writes');
@@ -45,7 +47,7 @@ sub section_commit
 				{
 					my $write = $sort eq 'write' ? 'INSERT INTO written VALUES (1);' : '';
 					my $after = $kind eq 'kept' ? q{SELECT zk_lock_release('a/lock')} : 'SELECT 1';
-					my $answer = $session->query("BEGIN;\n$first{$kind};\n$write\n\\timing on\nCOMMIT;\n\\timing off\n$after");
+					my $answer = $session->query("BEGIN;\n$first{$kind}\n$then;\n$write\n\\timing on\nCOMMIT;\n\\timing off\n$after");
 					my ($ms) = $answer =~ /^Time: ([\d.,]+) ms/m or die "no time in: $answer";
 					push @{ $took{$kind} }, 1000 * $ms;
 				}

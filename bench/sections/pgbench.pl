@@ -12,26 +12,34 @@ use BenchRuns;
 use BenchServer;
 
 # The difference, if there is one, is smaller than what the machine does from one second to the
-# next. So the two servers take turns each second, in the order A B B A, and a run is the sum of
-# that.
+# next, and than that between two servers which are the same. So they take turns each second, in the
+# order A B B A; each has the library for half of a run; and a run is the sum of that.
 sub in_slices
 {
-	my ($for, $builtin, %server) = @_;
-	my @names = sort keys %server;
+	my ($for, $builtin, @servers) = @_;
+	my $second = sub { return $_[0]->pgbench(builtin => $builtin, clients => 4, seconds => 1, log => 0)->{rate} };
+	my @names = qw(with without);
 	my %rates;
-	foreach my $slice (1 .. $for)
+	foreach my $first (0, 1)
 	{
-		push @{ $rates{$_} }, $server{$_}->pgbench(builtin => $builtin, clients => 4, seconds => 1, log => 0)->{rate} foreach @names;
-		@names = reverse @names;
+		my %server = (with => $servers[$first], without => $servers[ 1 - $first ]);
+		$server{$_}->restart($_ eq 'with') foreach @names;
+		# uncounted: it fills the buffers
+		$second->($server{$_}) foreach @names;
+		foreach my $slice (1 .. ($for + 1) / 2)
+		{
+			push @{ $rates{$_} }, $second->($server{$_}) foreach @names;
+			@names = reverse @names;
+		}
 	}
-	return { map { $_ => sum(@{ $rates{$_} }) / $for } keys %rates };
+	return { map { $_ => sum(@{ $rates{$_} }) / @{ $rates{$_} } } @names };
 }
 
 # A server with the tables of pgbench in it.
 sub filled_server
 {
-	my ($name, %opt) = @_;
-	my $server = BenchServer->new($name, %opt, conf => 'shared_buffers = 256MB');
+	my ($name) = @_;
+	my $server = BenchServer->new($name, coordinator => ensemble($coordinators[0], 1), conf => 'shared_buffers = 256MB');
 	progress("filling $name");
 	BenchServer::command('pgbench', '-q', '-i', '-s', 10, '-h', $work, '-p', $server->port, '-U', 'postgres', 'postgres');
 	$server->query('CHECKPOINT');
@@ -40,21 +48,22 @@ sub filled_server
 
 sub section_pgbench
 {
-	my %server = (with => filled_server('with', coordinator => ensemble($coordinators[0], 1)), without => filled_server('without'));
+	my @servers = map { filled_server($_) } qw(a b);
 	my %what = ('select-only' => 'select-only', 'tpcb-like' => 'TPC-B-like');
 	foreach my $builtin (qw(select-only tpcb-like))
 	{
 		stage('pgbench', $builtin);
-		my $r = take_turns($runs, rates => sub { return in_slices($_[0], $builtin, %server) })->{rates};
+		my $r = take_turns($runs, rates => sub { return in_slices($_[0], $builtin, @servers) })->{rates};
 		my @ratios = map { $_->{with} / $_->{without} } @{ $r->{all} };
 		my @figures = (per_second($r->{with}), per_second($r->{without}));
 		goal("pgbench, $what{$builtin}, 4 clients: library preloaded, no lock used, beside not preloaded",
 			"$figures[0], without $figures[1]", \@ratios, '>=', 0.99);
 		tell_users('Around the locks', "pgbench ($what{$builtin}) where no lock is used", $figures[0], "without the library: $figures[1]", \@ratios);
 	}
-	$_->stop foreach values %server;
+	$_->stop foreach @servers;
 	note('pgbench: the library is called at the start and the end of each statement and of each transaction, and sees there '
-		. 'that no lock is held; and its worker sends a heartbeat now and then.');
+		. 'that no lock is held; and its worker sends a heartbeat now and then. By an earlier profile its functions take 1.1 % of the CPU '
+		. 'time of a backend in select-only.');
 	return;
 }
 
