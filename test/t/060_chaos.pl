@@ -205,6 +205,8 @@ sub hear
 	if ($answer =~ /ERROR:  (\w{5}): (.*)/)
 	{
 		$count{"error $1"}++;
+		# no limit should be near: its code alone does not say which one it was
+		diag "$client->{name}: $sql\n$answer" if $1 eq '54000';
 		# all take their locks in one order
 		violation("$client->{name}: $sql: $1 $2") if $1 eq 'XX000' || $1 eq '42601' || $1 eq '40P01';
 		abandon($client) unless $sql eq 'ROLLBACK' || $sql =~ /release_all/;
