@@ -36,7 +36,7 @@ use ZkProcess qw(process_state);
 
 our @EXPORT = qw(coordinator on_etcd zookeeper_only etcd_only $coordinator zk_server wait_for_lease wait_for_full_lease worker_of postmaster_of processes_of move_to poll_until
   shared_library instrumented begin_load end_load zk_pair_without_standby
-  contenders queue in_mode hold_lock session_of expire_session heartbeats lock_directory lose nodes_become nodes_left members
+  contenders queue in_mode hold_lock session_of expire_session heartbeats lock_directory lose wait_for_loss nodes_become nodes_left members
   sql rows log_since timed_query waits_behind_others process_state ROOT);
 
 use constant ROOT => '/zklock';
@@ -341,6 +341,16 @@ sub lose
 	$zk->delete(lock_directory($lock) . "/$holder");
 	return unless $node;
 	poll_until(sub { sql($node, "SELECT count(*) FROM zk_locks WHERE name = '$lock' AND state = 'held'") eq '0' }, 5)
+	  // croak "the loss of $lock is not noticed";
+	return;
+}
+
+# wait_for_loss($node, $lock): wait until the server knows that a lock which a backend still has is lost. That
+# another server has it does not say so: until the worker hears of it, it has only lapsed.
+sub wait_for_loss
+{
+	my ($node, $lock) = @_;
+	poll_until(sub { sql($node, "SELECT state FROM zk_locks WHERE name = '$lock'") eq 'lost' }, 20)
 	  // croak "the loss of $lock is not noticed";
 	return;
 }

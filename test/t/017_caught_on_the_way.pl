@@ -158,7 +158,7 @@ END
 	poll_until(sub { $waiting->(1) }, 10) // die 'does not wait';
 	kill 'STOP', $holder->backend;
 	lose($zk, 'committed by perl');
-	poll_until(sub { $node->safe_psql('postgres', q{SELECT state FROM zk_locks WHERE name = 'committed by perl'}) eq 'lost' }, 5) // die 'not lost';
+	wait_for_loss($node, 'committed by perl');
 	$first->query('SELECT pg_advisory_unlock(1)');
 	kill 'CONT', $holder->backend;
 	if (defined poll_until(sub { $waiting->(2) || $holder->answered }, 10) && !$holder->answered)
