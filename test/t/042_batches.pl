@@ -25,6 +25,14 @@ sub pgbench
 	return "$out$err";
 }
 
+# How many tokens rise above the one before of the same lock, or do not?
+sub count_tokens
+{
+	my ($condition) = @_;
+	return sql($node,
+		"SELECT count(*) FROM (SELECT token > lag(token) OVER (PARTITION BY lock ORDER BY id) AS rises FROM tokens) t WHERE $condition");
+}
+
 sql($node, q{CREATE TABLE tokens (id bigserial, lock int, token bigint)});
 my $own = <<'END';
 SELECT zk_lock_acquire('own/l' || :client_id) AS token \gset
@@ -39,8 +47,7 @@ like(pgbench($own, 50), qr/actually processed: 2000\/2000/, 'each its own lock: 
 my $requests = sql($node, 'SELECT requests FROM zk_session') - $before;
 cmp_ok($requests, '<', 3 * 2000, 'fewer requests than three for each cycle: some travelled together');
 note "$requests requests for 2000 cycles";
-is(sql($node, q{SELECT count(*) FROM (SELECT token > lag(token) OVER (PARTITION BY lock ORDER BY id) AS rises FROM tokens) t WHERE NOT rises}),
-	0, 'the tokens of each lock rise');
+is(count_tokens('NOT rises'), 0, 'the tokens of each lock rise');
 is(nodes_left($zk, 3), 0, 'no node is left');
 
 # One backend in a loop: its deletion waits for its next creation, and the last one goes alone
@@ -58,8 +65,7 @@ END $$
 END
 cmp_ok(sql($node, 'SELECT requests FROM zk_session') - $before, '<', (on_etcd() ? 2 : 3) * 500,
 	'one backend in a loop: deletions travelled with creations');
-is(sql($node, q{SELECT count(*) FROM (SELECT token > lag(token) OVER (ORDER BY id) AS rises FROM tokens) t WHERE rises}),
-	499, 'each token is above the one before');
+is(count_tokens('rises'), 499, 'each token is above the one before');
 is(nodes_left($zk, 3), 0, 'no node is left');
 
 # Directories that vanish meanwhile, as the reaper takes them: the batch fails for all, and
@@ -70,8 +76,7 @@ foreach my $round (on_etcd() ? () : 1 .. 5)
 	$zk->delete(ROOT . "/own/l$_") foreach grep { $_ % 3 == $round % 3 } 0 .. CLIENTS - 1;
 	like(pgbench($own, 5), qr/actually processed: 200\/200/, "round $round: directories that are missing");
 }
-is(sql($node, q{SELECT count(*) FROM (SELECT token > lag(token) OVER (PARTITION BY lock ORDER BY id) AS rises FROM tokens) t WHERE NOT rises}),
-	0, 'the tokens of each lock rise all the same');
+is(count_tokens('NOT rises'), 0, 'the tokens of each lock rise all the same');
 is(nodes_left($zk, 3), 0, 'no node is left');
 
 # A few locks for all: batches with several requests for one directory are not made
@@ -82,8 +87,7 @@ SELECT zk_lock_release('few/l' || :client_id % 4);
 END
 sql($node, 'TRUNCATE tokens');
 like(pgbench($few, 20), qr/actually processed: 800\/800/, 'a few locks for all');
-is(sql($node, q{SELECT count(*) FROM (SELECT token > lag(token) OVER (PARTITION BY lock ORDER BY id) AS rises FROM tokens) t WHERE NOT rises}),
-	0, 'the tokens of each lock rise');
+is(count_tokens('NOT rises'), 0, 'the tokens of each lock rise');
 
 # The connection breaks again and again: batches whose outcome is not known
 sql($node, 'TRUNCATE tokens');
@@ -103,8 +107,7 @@ until (waitpid($pid, POSIX::WNOHANG()) == $pid)
 	poll_until(sub { 0 }, 0.3);
 }
 is($?, 0, "connections lost $cuts times: every request got its lock");
-is(sql($node, q{SELECT count(*) FROM (SELECT token > lag(token) OVER (PARTITION BY lock ORDER BY id) AS rises FROM tokens) t WHERE NOT rises}),
-	0, 'the tokens of each lock rise');
+is(count_tokens('NOT rises'), 0, 'the tokens of each lock rise');
 is(nodes_left($zk, 3), 0, 'no node is left');
 poll_until(sub { sql($node, 'SELECT count(*) FROM zk_locks') eq '0' }, 3);
 is(sql($node, 'SELECT count(*) FROM zk_locks'), 0, 'nor an entry');
