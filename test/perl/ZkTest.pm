@@ -34,7 +34,7 @@ use EtcdCluster;
 use ZkEnsemble;
 use ZkProcess qw(process_state);
 
-our @EXPORT = qw(coordinator on_etcd zookeeper_only etcd_only $coordinator zk_server wait_for_lease wait_for_full_lease worker_of postmaster_of processes_of move_to poll_until
+our @EXPORT = qw(coordinator on_etcd zookeeper_only etcd_only $coordinator zk_server wait_for_lease wait_for_full_lease worker_of postmaster_of processes_of shut_out move_to poll_until
   shared_library instrumented begin_load end_load zk_pair_without_standby
   contenders queue in_mode hold_lock session_of expire_session heartbeats lock_directory lose wait_for_loss nodes_become nodes_left members
   sql rows log_since timed_query waits_behind_others process_state ROOT);
@@ -183,6 +183,15 @@ sub instrumented
 	return -e "$bin/postgres.real";
 }
 
+# These nodes of the coordinator have no clients until their proxies accept again.
+sub shut_out
+{
+	my ($zk, @zk_nodes) = @_;
+	$zk->proxy($_, 'refuse') foreach @zk_nodes;
+	$zk->proxy($_, 'cut') foreach @zk_nodes;
+	return;
+}
+
 # Make the servers' workers talk to node $zk_node of the coordinator, by refusing the others for a
 # moment.
 sub move_to
@@ -192,8 +201,7 @@ sub move_to
 	my $there = sub { return !grep { ($zk->node_of(worker_of($_)) // 0) != $zk_node } @nodes };
 	return if $there->();
 	my @others = grep { $_ != $zk_node } $zk->all;
-	$zk->proxy($_, 'refuse') foreach @others;
-	$zk->proxy($_, 'cut') foreach @others;
+	shut_out($zk, @others);
 	my $moved = poll_until($there, 20);
 	$zk->proxy($_, 'accept') foreach @others;
 	croak "the worker does not move to node $zk_node" unless defined $moved;

@@ -158,7 +158,7 @@ sub cuts
 			my @others = grep { $_ != $node } $zk->all;
 			push @leads, lead(
 				$server,
-				sub { $zk->proxy($_, 'refuse'), $zk->proxy($_, 'cut') foreach @others; $zk->isolate($node) },
+				sub { shut_out($zk, @others); $zk->isolate($node) },
 				sub { $zk->rejoin($node); $zk->proxy($_, 'accept') foreach @others },
 				90);
 		}

@@ -47,7 +47,7 @@ sub alone
 	my ($node, @how) = @_;
 	my @others = grep { $_ != $node } $zk->all;
 	return (
-		cause => sub { $zk->proxy($_, 'refuse'), $zk->proxy($_, 'cut') foreach @others; $zk->isolate($node, @how) },
+		cause => sub { shut_out($zk, @others); $zk->isolate($node, @how) },
 		cure => sub { $zk->rejoin($node); $zk->proxy($_, 'accept') foreach @others });
 }
 

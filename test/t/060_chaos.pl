@@ -394,7 +394,7 @@ my %faults = (
 		my ($n) = $zk->followers;
 		return unless $n;
 		my @others = grep { $_ != $n } $zk->all;
-		$zk->proxy($_, 'refuse'), $zk->proxy($_, 'cut') foreach @others;
+		shut_out($zk, @others);
 		$quiet_until = time + 17;
 		push @cures, [ time + 6, sub { hold_vigil($_) foreach grep { $_->{server} == $servers[0] } @clients } ];
 		push @cures, [ time + 7, sub { $zk->isolate($n) } ];

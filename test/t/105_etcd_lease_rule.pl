@@ -125,7 +125,7 @@ $events{CONFIRM} = $events{RANGE} = sub {
 	my $leader = $etcd->leader;
 	my @others = grep { $_ != $leader } $etcd->all;
 	my $node = server_at($leader);
-	$etcd->proxy($_, 'refuse') foreach @others;
+	shut_out($etcd, @others);
 	lead($node, $etcd, \@others, 'a leader that is none any more',
 		sub {
 			if ($etcd->leader != $leader)
@@ -149,7 +149,7 @@ $events{STAMP} = sub {
 	my ($member) = $etcd->followers;
 	my @others = grep { $_ != $member } $etcd->all;
 	my $node = server_at($member, T => 30);
-	$etcd->proxy($_, 'refuse') foreach @others;
+	shut_out($etcd, @others);
 	lead($node, $etcd, \@others, 'slow answers',
 		sub {
 			$etcd->proxy($member, 'delay_answers', 5000);
@@ -171,7 +171,7 @@ $events{ASKED} = sub {
 	$cluster->move_leader(1) if $cluster->leader == 3;
 	my $node = server_at(3, cluster => $cluster);
 	# a lease that was granted there: the one that it began with may be another member's
-	$cluster->proxy($_, 'refuse') foreach 1, 2;
+	shut_out($cluster, 1, 2);
 	my $before = session_of($cluster, $node->name);
 	$cluster->move_leader($cluster->leader == 1 ? 2 : 1);
 	poll_until(sub { (session_of($cluster, $node->name) // $before) ne $before }, 30) // die 'no other lease';
