@@ -159,6 +159,7 @@ typedef enum ZklRefusal
 	ZKL_REFUSAL_BUDGET,			/* one more could make the session too large
 								 * to be ended */
 	ZKL_REFUSAL_COUNTER,		/* the lock's counter is used up */
+	ZKL_REFUSAL_TIE,			/* another contender has the same number */
 	ZKL_REFUSAL_LONG_NAME,		/* a foreign contender's name does not fit */
 	ZKL_REFUSAL_NO_WRITER,		/* the write lock to downgrade from is gone */
 	ZKL_REFUSAL_DENIED,			/* no permission; text says what was said */
@@ -533,7 +534,7 @@ typedef struct ZklCoordinatorOps
  * with the same sizes, in case that the number was forgotten.
  * ------------------------------------------------------------------------
  */
-#define ZKL_LIBRARY_NUMBER	4
+#define ZKL_LIBRARY_NUMBER	5
 #define ZKL_LIBRARY_SIZES \
 	{ \
 		sizeof(ZklCoordinatorOps), sizeof(ZklTarget), sizeof(ZklHost), sizeof(ZklWant), \

@@ -292,6 +292,14 @@ raise_failed(Wait *wait, ZklEntry *entry)
 					 errhint("When no client uses the lock, delete its directory, and the next contender is number 0: zkCli.sh delete \"%s/%s\"",
 							 zkl_root, name)));
 			break;
+		case ZKL_REFUSAL_TIE:
+			ereport(ERROR,
+					(errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+					 errmsg("the counter of lock \"%s\" gave the number of another contender", name),
+					 errdetail("Nobody can tell which of the two is first. The nodes of the ensemble have different data, or a client has numbered its contender itself."),
+					 errhint("Try again, and look for \"Digests are not matching\" in the logs of %s.",
+							 zkl_coordinator_name())));
+			break;
 		case ZKL_REFUSAL_LONG_NAME:
 			ereport(ERROR,
 					(errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),

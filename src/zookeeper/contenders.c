@@ -251,6 +251,7 @@ refusal_of(const ZklQueue *queue)
 		case ZKL_FAULT_NONE:
 			break;
 		case ZKL_FAULT_TIE:
+			return ZKL_REFUSAL_TIE;
 		case ZKL_FAULT_WRAPPED:
 		case ZKL_FAULT_LIMIT:
 			return ZKL_REFUSAL_COUNTER;

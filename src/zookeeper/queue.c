@@ -84,7 +84,7 @@ is_downgrade(ZklMode mode, ZklContenderKind other)
 
 /*
  * Does "contender" stand before us, or would it, as we have no node yet? Notes what is
- * wrong if it has our digits.
+ * wrong if it has our digits, unless a counter that wrapped explains that.
  */
 static bool
 stands_before(ZklListing *listing, const char *child, const ZklContender *contender)
@@ -94,7 +94,7 @@ stands_before(ZklListing *listing, const char *child, const ZklContender *conten
 	if (strcmp(child, listing->own) == 0)
 		return false;
 	if (contender->digits == listing->own_digits && !is_downgrade(listing->mode, contender->kind) &&
-		zkl_mode_conflicts(listing->mode, contender->kind))
+		zkl_mode_conflicts(listing->mode, contender->kind) && listing->fault != ZKL_FAULT_WRAPPED)
 		listing->fault = ZKL_FAULT_TIE;
 	return contender->digits < listing->own_digits;
 }

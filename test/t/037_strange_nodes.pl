@@ -55,6 +55,21 @@ foreach my $i (0 .. $#planted)
 	$waiter->quit;
 }
 
+# A contender with the number that comes next, as a node of the ensemble has one that kept a creation
+# which no quorum took (ZOOKEEPER-1549). To plant it uses up number 0.
+SKIP:
+{
+	skip 'on ZooKeeper only: a revision of etcd cannot be planted', 1 if on_etcd();
+	my $path = $zk->create(lock_directory('planted/twice') . "/_c_$uuid-lock-0000000001", '10.0.0.1', 'p');
+	my $acquire = q{SELECT zk_lock_acquire('planted/twice', timeout => '700 ms')};
+	like((timed_query($node, $acquire))[0],
+		qr/ERROR:  54000: the counter of lock "planted\/twice" gave the number of another contender\n.*HINT:  Try again.*Digests/s,
+		'a_number_given_twice: refused, and not as a counter that is used up');
+	ok(defined nodes_become($zk, 'planted/twice', 1, 5), 'a number given twice: ours is gone');
+	like((timed_query($node, $acquire))[0], qr/ERROR:  55P03: .*"10\.0\.0\.1"/s, 'a number given twice: the next one waits behind it');
+	$zk->delete($path);
+}
+
 # On etcd any bytes can be a key, and whatever lies there contends.
 my @keys = !on_etcd() ? () : (
 	[ 'of nothing', '' ],

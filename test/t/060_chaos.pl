@@ -205,7 +205,7 @@ sub hear
 	if ($answer =~ /ERROR:  (\w{5}): (.*)/)
 	{
 		$count{"error $1"}++;
-		# no limit should be near: its code alone does not say which one it was
+		# no limit should be near, but the ensemble may give a number twice (ZOOKEEPER-1549)
 		diag "$client->{name}: $sql\n$answer" if $1 eq '54000';
 		# all take their locks in one order
 		violation("$client->{name}: $sql: $1 $2") if $1 eq 'XX000' || $1 eq '42601' || $1 eq '40P01';

@@ -111,6 +111,10 @@ test_listing(void)
 	CHECK_INT(l.fault, ZKL_FAULT_TIE, "equal_digits_are_refused");
 	l = listing(2, NODE_A, "_c_zzz-lock--2147483648");
 	CHECK_INT(l.fault, ZKL_FAULT_WRAPPED, "negative_digits_are_refused");
+	l = listing(2, "_c_" UUID_A "-lock--2147483648", "_c_zzz-lock--2147483648");
+	CHECK_INT(l.fault, ZKL_FAULT_WRAPPED, "equal and negative: the counter is what is wrong");
+	l = listing(2, "_c_" UUID_A "-lock-2147483647", "_c_zzz-lock-2147483647");
+	CHECK_INT(l.fault, ZKL_FAULT_LIMIT, "equal at the end: so it is");
 	l = listing(1, "_c_" UUID_A "-lock-2000000001");
 	CHECK_INT(l.fault, ZKL_FAULT_LIMIT, "digits_near_the_end_are_refused");
 	l = listing(2, "_c_" UUID_A "-lock-0000000010", "dead4beef__lock__0000000009");
