@@ -297,7 +297,7 @@ raise_failed(Wait *wait, ZklEntry *entry)
 					(errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
 					 errmsg("the counter of lock \"%s\" gave the number of another contender", name),
 					 errdetail("Nobody can tell which of the two is first. The nodes of the ensemble have different data, or a client has numbered its contender itself."),
-					 errhint("Try again, and look for \"Digests are not matching\" in the logs of %s.",
+					 errhint("Try again, and look for \"Digests are not matching\" in the logs of %s, version 3.6 or later.",
 							 zkl_coordinator_name())));
 			break;
 		case ZKL_REFUSAL_LONG_NAME:

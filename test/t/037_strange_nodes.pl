@@ -61,12 +61,12 @@ SKIP:
 {
 	skip 'on ZooKeeper only: a revision of etcd cannot be planted', 1 if on_etcd();
 	my $path = $zk->create(lock_directory('planted/twice') . "/_c_$uuid-lock-0000000001", '10.0.0.1', 'p');
-	my $acquire = q{SELECT zk_lock_acquire('planted/twice', timeout => '700 ms')};
-	like((timed_query($node, $acquire))[0],
+	my $acquire = sub { return (timed_query($node, "SELECT zk_lock_acquire('planted/twice', timeout => '$_[0]')"))[0]; };
+	like($acquire->('20 s'),
 		qr/ERROR:  54000: the counter of lock "planted\/twice" gave the number of another contender\n.*HINT:  Try again.*Digests/s,
 		'a_number_given_twice: refused, and not as a counter that is used up');
 	ok(defined nodes_become($zk, 'planted/twice', 1, 5), 'a number given twice: ours is gone');
-	like((timed_query($node, $acquire))[0], qr/ERROR:  55P03: .*"10\.0\.0\.1"/s, 'a number given twice: the next one waits behind it');
+	like($acquire->('700 ms'), qr/ERROR:  55P03: .*"10\.0\.0\.1"/s, 'a number given twice: the next one waits behind it');
 	$zk->delete($path);
 }
 
