@@ -131,7 +131,7 @@ sub acquire_and_lose
 	$other->query("SELECT zk_lock_acquire('$lock')");
 	is($session->query("SELECT zk_lock_try_acquire('$lock')"), '', 'tried again, and taken');
 	like($session->query('SELECT 1'), qr/ZK001/, 'a try that failed acknowledges nothing');
-	like($session->query("SELECT zk_lock_acquire('$lock', timeout => '200 ms')"), qr/55P03/, 'waited for, in vain');
+	like($session->query("SELECT zk_lock_acquire('$lock', timeout => '1 s')"), qr/55P03/, 'waited for, in vain');
 	like($session->query('SELECT 1'), qr/ZK001/, 'an acquire that failed acknowledges nothing');
 	$other->quit;
 	like($session->query("SELECT zk_xact_lock_acquire('$lock')"), qr/ZK001/, 'nor does one for the transaction');

@@ -114,7 +114,7 @@ sql($node_a, 'SELECT zk_stats_reset()');
 is(sql($node_a, q{SELECT count(*) FROM zk_lock_stats}), 0, 'reset');
 $b->query(q{SELECT zk_lock_acquire('s')});
 is(sql($node_a, q{SELECT zk_lock_try_acquire('s') IS NULL}), 't', 'a try');
-my (undef, undef, $error) = $node_a->psql('postgres', q{SELECT zk_lock_acquire('s', timeout => '200 ms')});
+my (undef, undef, $error) = $node_a->psql('postgres', q{SELECT zk_lock_acquire('s', timeout => '1 s')});
 like($error, qr/could not obtain/, 'a timeout');
 (undef, undef, $error) = $node_a->psql('postgres', q{SET statement_timeout = '200 ms'; SELECT zk_lock_acquire('s')});
 like($error, qr/canceling statement due to statement timeout\nCONTEXT:  while waiting for lock "s"$/, 'what is cancelled says what it waited for');

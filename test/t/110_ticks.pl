@@ -187,6 +187,7 @@ END
 		like($a->query("SELECT zk_tick_claim('$job', @{[tick(0)]}, true)"), $token, "$job: claimed");
 		expire_session($zk, 'a');
 		wait_for_loss($node_a, $job);
+		wait_for_lease($node_a);
 		like($a->query('SELECT 1'), qr/ERROR:  ZK001/, 'the session ends, and the lock is lost');
 		if ($taken)
 		{
@@ -200,7 +201,6 @@ END
 			like($a->query("SELECT zk_tick_done('$job')"), qr/WARNING:  ZK001: lock "$job" had been lost.*\nt$/s, 'nobody else has claimed the tick: it is done');
 			is(last_tick($b, $job), 0, 'and over for all');
 		}
-		wait_for_lease($node_a);
 		like($a->query("SELECT zk_lock_release('$job')") . $a->query("SELECT zk_tick_claim('$job', @{[tick(1)]})"), $taken ? qr/had been lost.*f\d+$/s : qr/f\d+$/, 'then it goes on');
 	}
 }
@@ -215,7 +215,9 @@ END
 	ok(defined poll_until(sub { $answer = $b->query("SELECT zk_tick_claim('frozen', @{[tick(0)]}, true)"); $answer ne '' }, 20), 'another server gets the tick');
 	like($answer, $token, 'with the lock');
 	kill 'CONT', reverse @stopped;
-	like($a->query(q{SELECT zk_tick_done('frozen')}), qr/ERROR:  ZK002: tick 2026-01-01 \S+ of "frozen" is not this backend's any more\nDETAIL:  A tick was claimed since by server "b"/,
+	# no answer is an error too, and the worker may need longer than that for its next session
+	poll_until(sub { $answer = $a->query(q{SELECT zk_tick_done('frozen')}); $answer !~ /ERROR:  ZK003/ }, 20);
+	like($answer, qr/ERROR:  ZK002: tick 2026-01-01 \S+ of "frozen" is not this backend's any more\nDETAIL:  A tick was claimed since by server "b"/,
 		'a_claimant_that_slept: when it goes on it is told that it lost the tick');
 	is($b->query(q{SELECT zk_tick_done('frozen')}), 't', 'which the other one has done');
 	like($a->query(q{SELECT zk_tick_done('frozen')}), qr/ZK002/, 'it is told again');

@@ -161,7 +161,7 @@ like($holder->query($example // 'no example'), qr/^\d+$/, 'the example of the do
 	lose($zk, 'lost', $node);
 	my $other = ZkTest::Session->new($node);
 	$other->query(q{SELECT zk_lock_acquire('lost')});
-	like($session->query(q{CALL zk_lock_wait('lost', timeout => '200 ms')}), qr/ERROR:  55P03/, 'lost: the other one has it');
+	like($session->query(q{CALL zk_lock_wait('lost', timeout => '1 s')}), qr/ERROR:  55P03/, 'lost: the other one has it');
 	like($session->query('SELECT 1'), qr/ZK001/, 'lost: to fail to acquire it acknowledges nothing');
 	$other->query(q{SELECT zk_lock_release('lost')});
 	$wire = ZkWire->new($node);

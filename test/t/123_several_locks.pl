@@ -81,7 +81,7 @@ SKIP:
 
 $other->query(q{SELECT zk_lock_acquire('n2')});
 foreach my $case (
-	[ 'a timeout', q{SELECT zk_locks_acquire(ARRAY['n3', 'n2', 'n1'], timeout => '300 ms')}, qr/ERROR:  55P03: could not obtain lock "n2" within 300 ms\nDETAIL:  It is held by server "b"/ ],
+	[ 'a timeout', q{SELECT zk_locks_acquire(ARRAY['n3', 'n2', 'n1'], timeout => '1 s')}, qr/ERROR:  55P03: could not obtain lock "n2" within 1000 ms\nDETAIL:  It is held by server "b"/ ],
 	[ 'a timeout of zero', q{SELECT zk_xact_locks_acquire(ARRAY['n3', 'n2', 'n1'], timeout => '0')}, qr/ERROR:  55P03: lock "n2" is taken/ ],
 	[ 'statement_timeout', q{SET LOCAL statement_timeout = 300; SELECT zk_xact_locks_acquire(ARRAY['n1', 'n2'])}, qr/ERROR:  57014/ ],
 	[ 'a try', q{SELECT zk_locks_try_acquire(ARRAY['n1', 'n2', 'n3'])}, qr/^$/ ],
@@ -100,7 +100,7 @@ is(scalar contenders($zk, 'n2'), 1, 'nobody else stands in the queue of the take
 
 # What was held before stays, once
 $one->query(q{SELECT zk_lock_acquire('n1')});
-like($one->query(q{SELECT zk_locks_acquire(ARRAY['n1', 'n2'], timeout => '200 ms')}), qr/55P03/, 'one of them is held already: another is taken');
+like($one->query(q{SELECT zk_locks_acquire(ARRAY['n1', 'n2'], timeout => '1 s')}), qr/55P03/, 'one of them is held already: another is taken');
 is($one->query(q{SELECT zk_lock_is_held('n1'), zk_lock_release('n1'), zk_lock_is_held('n1')}), 't|t|f', 'it is held as before, once');
 poll_until(sub { $two->query('SELECT count(*) FROM zk_locks WHERE pid = ' . $one->backend) eq '0' }, 10) // die 'who gave up stays';
 
