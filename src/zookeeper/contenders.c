@@ -680,7 +680,11 @@ zk_on_batch_reply(Zk *zk, ZklOp *op, ZklTime now)
 		/* what is left of a batch that failed does not go into another one */
 		slot->alone = op->rc != ZKL_RC_OK;
 		if (item->rc == ZKL_RC_NOT_EXECUTED)
+		{
+			if (item->bit == ZKL_OP_DELETE)
+				zk_questions_list_again(zk, slot->want.name);
 			zkl_queue_not_executed(&slot->queue, item->bit);
+		}
 		else if (item->bit == ZKL_OP_CREATE)
 		{
 			/* made by this ZooKeeper session, since it was that which asked */

@@ -390,6 +390,7 @@ extern uint64_t *zk_known_dir(Zk *zk, uint64_t hash);
 extern void zk_ask(Zk *zk, const ZklQuestion *question);
 extern void zk_withdraw(Zk *zk, int place);
 extern void zk_questions_send(Zk *zk, ZklTime now);
+extern void zk_questions_list_again(Zk *zk, const char *name);
 extern void zk_questions_disconnected(Zk *zk);
 extern void zk_questions_client_gone(Zk *zk);
 extern bool zk_holder_send(Zk *zk, int slot, ZklTime now);

@@ -59,6 +59,12 @@ zk_withdraw(Zk *zk, int place)
 	zk->asked[place].turn++;
 }
 
+static bool
+is_listing(const ZklQuestion *question)
+{
+	return question->kind == ZKL_QUESTION_QUEUE || question->kind == ZKL_QUESTION_BLOCKERS;
+}
+
 /* Begin what has not begun. */
 void
 zk_questions_send(Zk *zk, ZklTime now)
@@ -70,6 +76,18 @@ zk_questions_send(Zk *zk, ZklTime now)
 			zk_send_deletions(zk, now);
 			begin(zk, i, now);
 		}
+}
+
+/*
+ * A deletion in this lock's directory has failed with its batch. A listing that was sent behind it
+ * shows a lock that was given back: it is not believed, and asked for again.
+ */
+void
+zk_questions_list_again(Zk *zk, const char *name)
+{
+	for (int i = 0; i < ZKL_ASKERS; i++)
+		if (is_listing(&zk->asked[i].question) && strcmp(zk->asked[i].question.name, name) == 0)
+			zk->asked[i].begun = false;
 }
 
 void
@@ -110,7 +128,7 @@ begin(Zk *zk, int place, ZklTime now)
 	Asked	   *asked = &zk->asked[place];
 	ZklQuestion *question = &asked->question;
 	const char *root = zk->target.root;
-	bool		lists = question->kind == ZKL_QUESTION_QUEUE || question->kind == ZKL_QUESTION_BLOCKERS;
+	bool		lists = is_listing(question);
 	int			rows = lists ? ZKL_ANSWER_ROWS : 0;
 	char		path[ZKL_PATH_SIZE];
 	char		data[ZKL_NODEDATA_SIZE];

@@ -670,6 +670,8 @@ test_deletion_is_not_overtaken(void)
 {
 	ZklQuestion question = {.kind = ZKL_QUESTION_QUEUE, .place = 1, .serial = 7, .name = "a"};
 	const Request *deletion;
+	const Request *listing;
+	Request    *batch;
 
 	begin_with_deletion_held_back();
 	zkl_zookeeper.ask(zk, &question);
@@ -677,6 +679,24 @@ test_deletion_is_not_overtaken(void)
 	deletion = request_of(ZKL_KIND_DELETE, 0);
 	CHECK(deletion != NULL && deletion[-1].op == NULL && deletion < &requests[nrequests - 1],
 		  "a_question_that_saw_a_released_lock: the deletion goes before it");
+	end();
+
+	/* the question is sent behind a batch that will fail */
+	begin_with_deletion_held_back();
+	want(1, "a");
+	(void) zkl_zookeeper.run(zk);
+	zkl_zookeeper.ask(zk, &question);
+	(void) zkl_zookeeper.run(zk);
+	batch = request_of(ZKL_KIND_BATCH, -1);
+	batch->op->batch->items[0].rc = ZKL_RC_NOT_EXECUTED;
+	batch->op->batch->items[1].rc = ZKL_RC_NONODE;
+	answer(batch, ZKL_RC_NONODE);
+	answer_all(ZKL_KIND_LIST, -1);
+	(void) zkl_zookeeper.run(zk);
+	deletion = request_of(ZKL_KIND_DELETE, 0);
+	listing = request_of(ZKL_KIND_LIST, -1);
+	CHECK(deletion != NULL && listing != NULL && deletion < listing,
+		  "a_question_behind_a_deletion_that_failed: it is asked again, behind the next one");
 	end();
 
 	/* its directory is not known, so it goes into no batch */
