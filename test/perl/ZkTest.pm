@@ -353,14 +353,13 @@ sub lose
 	return;
 }
 
-# wait_for_loss($node, $lock): wait until the server knows that a lock which a backend still has is lost. That
-# another server has it does not say so: until the worker hears of it, it has only lapsed.
+# wait_for_loss($node, $lock, $timeout): wait until the server knows that a lock which a backend still has
+# is lost. That another server has it does not say so: until the worker hears of it, it has only lapsed.
+# Returns the seconds that it took, or undef after $timeout seconds.
 sub wait_for_loss
 {
-	my ($node, $lock) = @_;
-	poll_until(sub { sql($node, "SELECT state FROM zk_locks WHERE name = '$lock'") eq 'lost' }, 20)
-	  // croak "the loss of $lock is not noticed";
-	return;
+	my ($node, $lock, $timeout) = @_;
+	return poll_until(sub { sql($node, "SELECT state FROM zk_locks WHERE name = '$lock'") eq 'lost' }, $timeout);
 }
 
 # nodes_become($zk, $lock, $n, $timeout): wait until the lock has exactly $n contenders. Returns the

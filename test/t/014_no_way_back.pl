@@ -31,7 +31,7 @@ is(sql($node, 'SELECT string_agg(entry, $$ $$) FROM ledger'), 'c1', 'held: both 
 $holder->query(q{BEGIN});
 like($holder->query(q{COMMIT PREPARED 'c2'}), qr/ERROR:  25001/, 'COMMIT PREPARED in a transaction block');
 lose($zk, 'held');
-ok(defined poll_until(sub { sql($node, q{SELECT state FROM zk_locks WHERE name = 'held'}) eq 'lost' }, 5), 'the loss is seen');
+ok(defined wait_for_loss($node, 'held', 5), 'the loss is seen');
 $holder->query('ROLLBACK');
 like($holder->query(q{COMMIT PREPARED 'c2'}), qr/ERROR:  ZK001/, 'lost: COMMIT PREPARED');
 like($holder->query(q{ROLLBACK PREPARED 'r2'}), qr/ERROR:  ZK001/, 'lost: ROLLBACK PREPARED');

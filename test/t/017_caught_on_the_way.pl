@@ -158,7 +158,7 @@ END
 	poll_until(sub { $waiting->(1) }, 10) // die 'does not wait';
 	kill 'STOP', $holder->backend;
 	lose($zk, 'committed by perl');
-	wait_for_loss($node, 'committed by perl');
+	wait_for_loss($node, 'committed by perl', 5) // die 'not lost';
 	$first->query('SELECT pg_advisory_unlock(1)');
 	kill 'CONT', $holder->backend;
 	if (defined poll_until(sub { $waiting->(2) || $holder->answered }, 10) && !$holder->answered)

@@ -29,7 +29,7 @@ fault('black hole', 'loss',
 	cure => sub { $zk->proxy(1, 'pass') });
 
 fault('connection refused', 'loss',
-	cause => sub { $zk->proxy(1, 'refuse'); $zk->proxy(1, 'cut') },
+	cause => sub { shut_out($zk, 1) },
 	cure => sub { $zk->proxy(1, 'accept') });
 
 # The data is on disk, and the ZooKeeper session in it.

@@ -141,8 +141,7 @@ is(sql($node_a, qq{SELECT server_name, state, session_timeout, lease_left > '1 s
 is(sql($node_a, q{SELECT coordinator_server FROM zk_session}), $zk->hosts(1) =~ s{^.*//}{}r, 'to which server');
 like(sql($node_a, q{SELECT session_id FROM zk_session}), qr/^0x[0-9a-f]+$/, 'with which id');
 $a->query(q{SELECT zk_lock_acquire('kept')});
-$zk->proxy(1, 'refuse');
-$zk->proxy(1, 'cut');
+shut_out($zk, 1);
 ok(defined poll_until(sub { sql($node_a, q{SELECT state, lease_left FROM zk_session}) eq 'connecting|00:00:00' }, 10), 'away: connecting, no lease');
 is(sql($node_a, q{SELECT state, lease_left FROM zk_locks WHERE name = 'kept'}), 'lapsed|', 'a lock is lapsed');
 $start = time;

@@ -403,8 +403,7 @@ my %faults = (
 	'client link cut' => sub { $zk->proxy(pick($zk->all), 'cut'); return NOTHING_TO_UNDO },
 	'client link refused' => sub {
 		my $n = chance(60) ? undef : pick($zk->all);
-		$zk->proxy($n, 'refuse');
-		$zk->proxy($n, 'cut');
+		shut_out($zk, $n);
 		return sub { $zk->proxy($n, 'accept') };
 	},
 	'reply lost' => sub { $zk->proxy($_, 'lose_reply') foreach $zk->all; return sub { $zk->proxy(undef, 'pass') } },

@@ -186,7 +186,7 @@ END
 		my $job = "expired/$taken";
 		like($a->query("SELECT zk_tick_claim('$job', @{[tick(0)]}, true)"), $token, "$job: claimed");
 		expire_session($zk, 'a');
-		wait_for_loss($node_a, $job);
+		wait_for_loss($node_a, $job, 20) // die 'the loss is not noticed';
 		wait_for_lease($node_a);
 		like($a->query('SELECT 1'), qr/ERROR:  ZK001/, 'the session ends, and the lock is lost');
 		if ($taken)
@@ -221,7 +221,7 @@ END
 		'a_claimant_that_slept: when it goes on it is told that it lost the tick');
 	is($b->query(q{SELECT zk_tick_done('frozen')}), 't', 'which the other one has done');
 	like($a->query(q{SELECT zk_tick_done('frozen')}), qr/ZK002/, 'it is told again');
-	wait_for_loss($node_a, 'frozen');
+	wait_for_loss($node_a, 'frozen', 20) // die 'the loss is not noticed';
 	like($a->query(q{SELECT zk_lock_release('frozen')}), qr/had been lost/, 'until it gives the lock back');
 	like($a->query(q{SELECT zk_tick_done('frozen')}), qr/WARNING.*has claimed no tick.*\nf$/s, 'then it has none');
 	wait_for_lease($node_a);
