@@ -37,6 +37,9 @@ ZklHold    *zkl_holds = NULL;
 int			zkl_nholds = 0;
 static int	max_holds = 0;
 
+/* The number of holds with a recorded loss. Only those can be superseded. */
+static int	nlost = 0;
+
 volatile int *volatile zkl_held_entries = NULL;
 volatile int zkl_nheld_entries = 0;
 
@@ -49,10 +52,8 @@ static uint32 pending_losses = 0;
 
 /*
  * An index of the holds by name. It exists from the time that a backend needs room for more than
- * INDEX_ABOVE holds until it has none left. No signal handler reads it.
+ * ZKL_INDEX_ABOVE holds until it has none left. No signal handler reads it.
  */
-#define INDEX_ABOVE		32
-
 typedef struct IndexEntry
 {
 	char		name[ZKL_NAME_MAX + 1];
@@ -100,7 +101,7 @@ static void
 index_build(void)
 {
 	HASHCTL		control = {.keysize = ZKL_NAME_MAX + 1, .entrysize = sizeof(IndexEntry)};
-	HTAB	   *index = hash_create("zklock holds", 4L * INDEX_ABOVE, &control, HASH_ELEM | HASH_STRINGS);
+	HTAB	   *index = hash_create("zklock holds", 4L * ZKL_INDEX_ABOVE, &control, HASH_ELEM | HASH_STRINGS);
 
 	for (int i = 0; i < zkl_nholds; i++)
 		index_add(index, i);
@@ -174,6 +175,25 @@ zkl_holds_find_mode(const char *name, ZklMode mode)
 }
 
 void
+zkl_hold_note_flags(ZklHold *hold, uint32 flags)
+{
+	if ((flags & ZKL_FLAG_LOST) == 0)
+		return;
+	if (hold->loss == ZKL_LOSS_NONE)
+		nlost++;
+	hold->loss = zkl_loss_of_flags(flags);
+}
+
+ZklHold *
+zkl_holds_find_lost(void)
+{
+	for (int i = 0; nlost > 0 && i < zkl_nholds; i++)
+		if (zkl_holds[i].loss != ZKL_LOSS_NONE && !zkl_holds[i].superseded)
+			return &zkl_holds[i];
+	return NULL;
+}
+
+void
 zkl_pending_add(int entryno)
 {
 	Assert(npending < max_holds);
@@ -232,7 +252,7 @@ let_go_at_exit(int code, Datum arg)
 	for (int i = 0; i < zkl_nholds; i++)
 		zkl_entry_let_go(zkl_holds[i].entryno);
 	zkl_pending_let_go();
-	zkl_nholds = 0;
+	zkl_nholds = nlost = 0;
 	zkl_nheld_entries = 0;
 	name_index = NULL;
 }
@@ -256,7 +276,7 @@ zkl_holds_reserve(int more)
 		on_shmem_exit(let_go_at_exit, (Datum) 0);
 		exit_hook_registered = true;
 	}
-	if (name_index == NULL && zkl_nholds + more > INDEX_ABOVE)
+	if (name_index == NULL && zkl_nholds + more > ZKL_INDEX_ABOVE)
 		index_build();
 	while (new_max < zkl_nholds + more)
 		new_max *= 2;
@@ -296,7 +316,7 @@ zkl_holds_add(const char *name, int entryno, ZklMode mode, int64 token)
 	zkl_held_entries[zkl_nheld_entries] = entryno;
 	zkl_nheld_entries = zkl_nheld_entries + 1;
 	forget_pending(entryno);
-	hold->loss = zkl_loss_of_flags(pg_atomic_read_u32(&zkl_shared->entries[entryno].flags));
+	zkl_hold_note_flags(hold, pg_atomic_read_u32(&zkl_shared->entries[entryno].flags));
 	return hold;
 }
 
@@ -315,7 +335,10 @@ zkl_hold_drop(ZklHold *hold)
 		index_remove(position);
 	if (hold->levels != NULL)
 		pfree(hold->levels);
+	if (hold->loss != ZKL_LOSS_NONE)
+		nlost--;
 	zkl_nholds--;
+	Assert(0 <= nlost && nlost <= zkl_nholds);
 	if (position != zkl_nholds)
 		zkl_holds[position] = zkl_holds[zkl_nholds];
 	zkl_entry_let_go(entryno);
@@ -409,7 +432,7 @@ give_back(ZklHold *hold)
 void
 zkl_holds_drop_superseded(void)
 {
-	for (int i = zkl_nholds - 1; i >= 0; i--)
+	for (int i = zkl_nholds - 1; nlost > 0 && i >= 0; i--)
 		if (zkl_holds[i].superseded)
 			zkl_hold_drop(&zkl_holds[i]);
 }
@@ -418,7 +441,7 @@ zkl_holds_drop_superseded(void)
 void
 zkl_holds_restore_superseded(void)
 {
-	for (int i = 0; i < zkl_nholds; i++)
+	for (int i = 0; nlost > 0 && i < zkl_nholds; i++)
 		zkl_holds[i].superseded = false;
 }
 

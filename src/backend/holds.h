@@ -59,7 +59,8 @@ typedef struct ZklHold
 	int			nlevels;
 	int			maxlevels;
 	ZklHoldState state;
-	ZklLoss		loss;			/* seen, and not acknowledged */
+	ZklLoss		loss;			/* seen, and not acknowledged; set by
+								 * zkl_hold_note_flags() */
 	bool		superseded;		/* lost, and being acquired again: that is
 								 * what acknowledges it, if it succeeds */
 	bool		of_job;			/* zk_job_run runs a command under it */
@@ -70,6 +71,9 @@ typedef struct ZklHold
 
 extern ZklHold *zkl_holds;
 extern int	zkl_nholds;
+
+/* Up to this number of holds, a scan of the array is the cheapest way to find a name. */
+#define ZKL_INDEX_ABOVE		32
 
 /*
  * Entry numbers of the holds again, for the timer's signal handler: it may run
@@ -106,6 +110,12 @@ extern ZklHold *zkl_holds_find(const char *name);
 
 /* The hold of this name in this mode, or NULL. Of several permits, one that is RELEASED. */
 extern ZklHold *zkl_holds_find_mode(const char *name, ZklMode mode);
+
+/* Record the loss, if any, that these flags of the hold's entry report. */
+extern void zkl_hold_note_flags(ZklHold *hold, uint32 flags);
+
+/* The first hold that has a recorded loss and is not superseded, or NULL. */
+extern ZklHold *zkl_holds_find_lost(void);
 
 /*
  * Make a hold of a pending entry that is granted. Room for "more" of them, and as many

@@ -54,7 +54,7 @@ decide(ZklTime margin)
 
 		if (old & ZKL_FLAG_LOST)
 		{
-			zkl_holds[i].loss = zkl_loss_of_flags(old);
+			zkl_hold_note_flags(&zkl_holds[i], old);
 			zkl_doom(&zkl_holds[i]);
 			/* a savepoint may catch this, and the commit come yet */
 			zkl_undecide();

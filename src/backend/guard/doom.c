@@ -31,22 +31,14 @@ refresh(void)
 	zkl_guard.losses = losses;
 	pg_read_barrier();
 	for (int i = 0; i < zkl_nholds; i++)
-	{
-		uint32		flags = pg_atomic_read_u32(&zkl_shared->entries[zkl_holds[i].entryno].flags);
-
-		if (flags & ZKL_FLAG_LOST)
-			zkl_holds[i].loss = zkl_loss_of_flags(flags);
-	}
+		zkl_hold_note_flags(&zkl_holds[i], pg_atomic_read_u32(&zkl_shared->entries[zkl_holds[i].entryno].flags));
 }
 
 static const ZklHold *
 find_lost(void)
 {
 	refresh();
-	for (int i = 0; i < zkl_nholds; i++)
-		if (zkl_holds[i].loss != ZKL_LOSS_NONE && !zkl_holds[i].superseded)
-			return &zkl_holds[i];
-	return NULL;
+	return zkl_holds_find_lost();
 }
 
 bool

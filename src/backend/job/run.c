@@ -199,9 +199,8 @@ static void
 release_lock(const Run *run)
 {
 	zkl_guard_refresh();
-	for (int i = zkl_nholds - 1; i >= 0; i--)
-		if (strcmp(zkl_holds[i].name, run->lock) == 0)
-			zkl_hold_drop(&zkl_holds[i]);
+	for (ZklHold *hold; (hold = zkl_holds_next(run->lock, NULL)) != NULL;)
+		zkl_hold_drop(hold);
 }
 
 /*

@@ -743,9 +743,8 @@ count_permits(const char *name)
 {
 	int			permits = 0;
 
-	for (int i = 0; i < zkl_nholds; i++)
-		if (zkl_holds[i].mode == ZKL_MODE_PERMIT && zkl_holds[i].loss == ZKL_LOSS_NONE &&
-			zkl_holds[i].state != ZKL_HOLD_RELEASED && strcmp(zkl_holds[i].name, name) == 0)
+	for (const ZklHold *hold = NULL; (hold = zkl_holds_next(name, hold)) != NULL;)
+		if (hold->mode == ZKL_MODE_PERMIT && hold->loss == ZKL_LOSS_NONE && hold->state != ZKL_HOLD_RELEASED)
 			permits++;
 	return permits;
 }

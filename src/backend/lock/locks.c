@@ -146,7 +146,7 @@ find_as_given(FunctionCallInfo fcinfo)
 	ZklHold    *found = NULL;
 	text	   *given;
 
-	if (zkl_nholds == 0 || PG_ARGISNULL(0) || GetDatabaseEncoding() != PG_UTF8)
+	if (zkl_nholds == 0 || zkl_nholds > ZKL_INDEX_ABOVE || PG_ARGISNULL(0) || GetDatabaseEncoding() != PG_UTF8)
 		return NULL;
 	given = PG_GETARG_TEXT_PP(0);
 	for (int i = 0; i < zkl_nholds; i++)

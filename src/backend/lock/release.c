@@ -19,10 +19,9 @@
 ZklHold *
 zkl_find_backend_hold(const char *name, ZklMode mode)
 {
-	for (int i = 0; i < zkl_nholds; i++)
-		if (zkl_holds[i].mode == mode && zkl_holds[i].backend_count > 0 &&
-			strcmp(zkl_holds[i].name, name) == 0)
-			return &zkl_holds[i];
+	for (ZklHold *hold = NULL; (hold = zkl_holds_next(name, hold)) != NULL;)
+		if (hold->mode == mode && hold->backend_count > 0)
+			return hold;
 	return NULL;
 }
 
@@ -48,20 +47,28 @@ describe_loss(const ZklHold *hold)
 					zkl_text_for_message(zkl_shared->entries[hold->entryno].breaker));
 }
 
+static void
+raise_job_release(const ZklHold *hold)
+{
+	ereport(ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 errmsg("cannot release %s while its job runs", zkl_lock_label(hold->name)),
+			 errhint("zk_job_run releases that lock. Release other locks by name.")));
+}
+
 void
 zkl_refuse_job_release(const char *name)
 {
-	for (int i = 0; i < zkl_nholds; i++)
+	if (name == NULL)
 	{
-		const ZklHold *hold = &zkl_holds[i];
-
-		if (hold->of_job &&
-			(name == NULL || (strcmp(hold->name, name) == 0 && hold->backend_count <= hold->job_count)))
-			ereport(ERROR,
-					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-					 errmsg("cannot release %s while its job runs", zkl_lock_label(hold->name)),
-					 errhint("zk_job_run releases that lock. Release other locks by name.")));
+		for (int i = 0; i < zkl_nholds; i++)
+			if (zkl_holds[i].of_job)
+				raise_job_release(&zkl_holds[i]);
+		return;
 	}
+	for (const ZklHold *hold = NULL; (hold = zkl_holds_next(name, hold)) != NULL;)
+		if (hold->of_job && hold->backend_count <= hold->job_count)
+			raise_job_release(hold);
 }
 
 bool

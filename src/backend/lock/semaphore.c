@@ -100,9 +100,8 @@ zkl_semaphore_release(PG_FUNCTION_ARGS)
 	zkl_guard_refresh();
 	hold = zkl_find_backend_hold(name, ZKL_MODE_PERMIT);
 	/* of several, a lost one first */
-	for (int i = 0; i < zkl_nholds; i++)
-		if (zkl_holds[i].loss != ZKL_LOSS_NONE && zkl_holds[i].backend_count > 0 &&
-			strcmp(zkl_holds[i].name, name) == 0)
-			hold = &zkl_holds[i];
+	for (ZklHold *other = NULL; (other = zkl_holds_next(name, other)) != NULL;)
+		if (other->loss != ZKL_LOSS_NONE && other->backend_count > 0)
+			hold = other;
 	PG_RETURN_BOOL(zkl_release(name, hold));
 }
