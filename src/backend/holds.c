@@ -174,6 +174,36 @@ zkl_holds_find_mode(const char *name, ZklMode mode)
 	return found;
 }
 
+/*
+ * A hold's level_bound is at least the nesting level of every open subtransaction that created or
+ * counted this hold or an earlier one in the array. The bounds never fall along the array. The end
+ * of a subtransaction therefore visits the holds from the last one back to the first lower bound,
+ * and a loop that takes each lock in its own subtransaction runs in linear time.
+ */
+static void
+raise_level_bound(int position, int level)
+{
+	for (int i = position; i < zkl_nholds && zkl_holds[i].level_bound < level; i++)
+		zkl_holds[i].level_bound = level;
+}
+
+/*
+ * Return the position of the first hold that the end of a subtransaction at this level can affect.
+ * The bounds from there on are lowered to the parent's level.
+ */
+static int
+first_affected(int level)
+{
+	int			first = zkl_nholds;
+
+	while (first > 0 && zkl_holds[first - 1].level_bound >= level)
+		zkl_holds[--first].level_bound = level - 1;
+	for (int i = 0; i < first; i++)
+		Assert(zkl_holds[i].nlevels > 0 ? zkl_holds[i].levels[zkl_holds[i].nlevels - 1].level < level :
+			   zkl_holds[i].backend_count > 0 || is_released(&zkl_holds[i]));
+	return first;
+}
+
 void
 zkl_hold_note_flags(ZklHold *hold, uint32 flags)
 {
@@ -310,6 +340,7 @@ zkl_holds_add(const char *name, int entryno, ZklMode mode, int64 token)
 	hold->entryno = entryno;
 	hold->mode = mode;
 	hold->token = token;
+	hold->level_bound = GetCurrentTransactionNestLevel();
 	if (name_index != NULL)
 		index_add(name_index, zkl_nholds);
 	zkl_nholds++;
@@ -340,7 +371,10 @@ zkl_hold_drop(ZklHold *hold)
 	zkl_nholds--;
 	Assert(0 <= nlost && nlost <= zkl_nholds);
 	if (position != zkl_nholds)
+	{
 		zkl_holds[position] = zkl_holds[zkl_nholds];
+		raise_level_bound(position + 1, zkl_holds[position].level_bound);
+	}
 	zkl_entry_let_go(entryno);
 }
 
@@ -398,6 +432,7 @@ zkl_hold_count_acquire(ZklHold *hold, bool xact_level)
 		hold->levels[hold->nlevels].level = level;
 		hold->levels[hold->nlevels].count = 1;
 		hold->nlevels++;
+		raise_level_bound((int) (hold - zkl_holds), level);
 	}
 	publish_levels(hold);
 }
@@ -455,6 +490,7 @@ zkl_holds_at_xact_end(void)
 		ZklHold    *hold = &zkl_holds[i];
 
 		hold->nlevels = 0;
+		hold->level_bound = 1;
 		if (hold->state == ZKL_HOLD_KEPT)
 			hold->state = ZKL_HOLD_HELD;
 		publish_levels(hold);
@@ -467,9 +503,11 @@ zkl_holds_at_xact_end(void)
 void
 zkl_holds_at_subxact_abort(int level)
 {
+	int			first = first_affected(level);
+
 	zkl_pending_let_go();
 	zkl_holds_restore_superseded();
-	for (int i = zkl_nholds - 1; i >= 0; i--)
+	for (int i = zkl_nholds - 1; i >= first; i--)
 	{
 		ZklHold    *hold = &zkl_holds[i];
 
@@ -488,7 +526,7 @@ zkl_holds_at_subxact_abort(int level)
 void
 zkl_holds_at_subxact_commit(int level)
 {
-	for (int i = 0; i < zkl_nholds; i++)
+	for (int i = first_affected(level); i < zkl_nholds; i++)
 	{
 		ZklHold    *hold = &zkl_holds[i];
 		ZklLevelCount *last;

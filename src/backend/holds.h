@@ -67,6 +67,7 @@ typedef struct ZklHold
 	int			job_count;		/* the part of backend_count that is the job's */
 	int			next_of_name;	/* holds.c's index: position of another hold
 								 * with this name, or -1 */
+	int			level_bound;	/* see raise_level_bound() in holds.c */
 } ZklHold;
 
 extern ZklHold *zkl_holds;
