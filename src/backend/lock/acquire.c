@@ -3,15 +3,7 @@
  * acquire.c
  *	  Acquire a lock or a permit: request, wait, grant.
  *
- * A call for several locks sends a batch of tries at once. These requests are speculative: they
- * never wait in a queue, so they are no edges of the wait-for graph. The backend reads the
- * results in the order of the names. At the first name that is taken it keeps the earlier ones,
- * withdraws the rest, and waits until the coordinator has removed them. Only then does it
- * request the taken name in the ordinary way.
- *
- * So a call that waits in a queue holds no name that it requested and that sorts later, and
- * ordered callers cannot deadlock. They cannot livelock either: a call never gives up its prefix,
- * and every collision ends in an ordinary request, which has its place in the queue.
+ * batch.c decides in which order the names of one call are requested.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -30,6 +22,7 @@
 #include "backend/guard/guard.h"
 #include "backend/latch.h"
 #include "backend/lock/acquire.h"
+#include "backend/lock/internal.h"
 #include "backend/messages.h"
 #include "backend/preconditions.h"
 #include "common/compat.h"
@@ -37,9 +30,6 @@
 #include "common/errors.h"
 #include "common/settings.h"
 #include "shared/shmem.h"
-
-/* A try has to say something within a second, also when the coordinator says nothing. */
-#define TRY_TIMEOUT_MS		900
 
 /* Ask for the holder this long before the timeout, so that the error can name it. */
 #define ASK_BEFORE_MS		300
@@ -51,19 +41,6 @@
 /* The worker frees what was let go within this, or is not there. */
 #define ROOM_WITHIN			ZKL_MS(500)
 #define ROOM_POLL_MS		5
-
-/*
- * Limits of a batch of tries. A try takes two round trips and an ordinary request one, so a call
- * that may wait gains nothing below BATCH_MIN names. BATCH_MAX names fit into two transactions of
- * either coordinator. Each component of a name may be a directory to create, and the role's
- * allowance for those is charged only afterwards.
- */
-#define BATCH_MIN			3
-#define BATCH_MAX			120
-#define BATCH_COMPONENTS	1024
-
-/* How long a try for several locks gives a concurrent call to withdraw its requests. */
-#define RIVAL_WITHIN		ZKL_MS(250)
 
 /* The transaction that was warned about its snapshot. */
 static LocalTransactionId warned_lxid = InvalidLocalTransactionId;
@@ -84,53 +61,6 @@ supersede_lost(const char *name, bool xact_level)
 			zkl_guard_raise(hold);
 		hold->superseded = true;
 	}
-}
-
-/* How far is log_lock_waits with this wait? */
-typedef enum WaitLog
-{
-	WAIT_NOT_LOGGED = 0,
-	WAIT_LOG_ASKED,				/* the worker looks for the holder */
-	WAIT_LOGGED
-} WaitLog;
-
-typedef struct Wait
-{
-	const char *name;			/* UTF-8 */
-	ZklMode		mode;
-	int			permits;		/* of a semaphore, else 0 */
-	int			before;			/* so many names of the same call */
-	int			together;		/* so many names has it, if several */
-	const ZklHold *downgrade;	/* the write hold to be downgraded, or NULL */
-	bool		try;			/* NULL instead of an error when it is taken */
-	bool		turn;			/* for a semaphore's mutex */
-	bool		xact_level;
-	ZklTime		start;
-	int			timeout;		/* ms, or ZKL_WAIT_FOREVER */
-	bool		by_lock_timeout;	/* core's setting is the shorter one */
-	ZklTime		deadline;		/* of the wait; 0 = none */
-
-	/* wait_for_grant()'s */
-	int			entryno;		/* the pending entry, or -1 */
-	ZklPhase	phase;			/* of it, when it was looked at last */
-	const char *label;			/* for an error's context */
-	bool		asked;			/* for the holder, which the timeout will name */
-	WaitLog		logged;
-	bool		told_trouble;
-
-	/* try_batch()'s */
-	bool		speculative;	/* the pending entry is a try of a batch */
-	bool		seen_taken;		/* such a try found the lock taken */
-	bool		raced;			/* by a contender that came at the same time */
-
-	ZklHold    *hold;			/* that this one adds to; out: that it became */
-} Wait;
-
-/* Does the call wait for the coordinator only, and not for other holders? */
-static bool
-is_nowait(const Wait *wait)
-{
-	return wait->try || wait->timeout == 0;
 }
 
 static void
@@ -385,12 +315,8 @@ take_entry(void)
 	return entryno;
 }
 
-/*
- * Request the lock. From here on its entry is pending, and must be released on any error. For a
- * speculative request the caller notifies the worker.
- */
-static ZklEntry *
-submit(Wait *wait, bool speculative)
+ZklEntry *
+zkl_wait_submit(Wait *wait, bool speculative)
 {
 	ZklEntry   *entry;
 	char		database[64];
@@ -564,19 +490,8 @@ tell_trouble(Wait *wait, ZklTime now)
 			 errdetail("%s", describe_trouble())));
 }
 
-/* What has become of a request? */
-typedef enum WaitStep
-{
-	WAIT_ON,					/* nothing yet */
-	WAIT_GRANTED,
-	WAIT_TAKEN,					/* a try found it taken */
-	WAIT_AGAIN					/* what was granted is lost: let go of all
-								 * that is pending, and ask anew */
-} WaitStep;
-
-/* Look at the entry, whose phase is noted for what follows. Refusals are errors. */
-static WaitStep
-look_at_request(Wait *wait, ZklEntry *entry)
+WaitStep
+zkl_wait_check(Wait *wait, ZklEntry *entry)
 {
 	wait->phase = pg_atomic_read_u32(&entry->phase);
 	pg_read_barrier();
@@ -665,6 +580,21 @@ do_what_is_due(Wait *wait, ZklEntry *entry)
 	return Min(Max(left, 0), ZKL_MS(1000));
 }
 
+void
+zkl_wait_sleep(Wait *wait, ZklEntry *entry)
+{
+	sleep_for(wait, (do_what_is_due(wait, entry) + 999) / 1000);
+	zkl_guard_check();
+}
+
+void
+zkl_wait_pause(Wait *wait, ZklTime longest)
+{
+	tell_trouble(wait, zkl_now());
+	sleep_for(wait, Min(longest, ZKL_MS(PAUSE_MAX_MS)) / 1000);
+	zkl_guard_check();
+}
+
 /*
  * Can whoever waits like this wait for itself? Nobody waits for the holder of one permit; the
  * turn at a semaphore is held while one waits for a permit.
@@ -680,16 +610,13 @@ can_deadlock(const Wait *wait)
 static WaitStep
 wait_for_grant(Wait *wait)
 {
-	ZklEntry   *entry = submit(wait, false);
+	ZklEntry   *entry = zkl_wait_submit(wait, false);
 	WaitStep	step;
 
 	if (can_deadlock(wait))
 		zkl_deadlock_begin((int) (entry - zkl_shared->entries));
-	while ((step = look_at_request(wait, entry)) == WAIT_ON)
-	{
-		sleep_for(wait, (do_what_is_due(wait, entry) + 999) / 1000);
-		zkl_guard_check();
-	}
+	while ((step = zkl_wait_check(wait, entry)) == WAIT_ON)
+		zkl_wait_sleep(wait, entry);
 	zkl_deadlock_end();
 	if (step == WAIT_GRANTED && wait->logged == WAIT_LOGGED)
 		ereport(LOG,
@@ -705,16 +632,14 @@ wait_for_lease(Wait *wait, ZklHold *hold)
 {
 	while (!grant_is_good(&zkl_shared->entries[hold->entryno]))
 	{
-		ZklTime		left = wait->deadline == 0 ? ZKL_MS(100) : wait->deadline - zkl_now();
+		ZklTime		left = wait->deadline == 0 ? ZKL_MS(PAUSE_MAX_MS) : wait->deadline - zkl_now();
 
 		zkl_guard_refresh();
 		if (hold->loss != ZKL_LOSS_NONE)
 			zkl_guard_raise(hold);
 		if (left <= 0)
 			raise_unavailable(wait);
-		tell_trouble(wait, zkl_now());
-		sleep_for(wait, Min(left, ZKL_MS(100)) / 1000);
-		zkl_guard_check();
+		zkl_wait_pause(wait, left);
 	}
 }
 
@@ -829,210 +754,8 @@ prepare(Wait *waits, int n)
 		zkl_quota_check_room(nrequests);
 }
 
-/* Start the clock of one step. A try waits for answers only, and each has its own time. */
-static void
-restart_clock(Wait *wait)
-{
-	wait->start = zkl_now();
-	if (is_nowait(wait))
-		wait->deadline = wait->start + ZKL_MS(TRY_TIMEOUT_MS);
-}
-
-/*
- * Return how many of these n names form the next batch, or 0 if the first one is handled alone.
- * A batch has at most "window" requests. It passes over names that are held, and ends before a
- * downgrade, which is no try.
- */
-static int
-batch_length(const Wait *waits, int n, int window)
-{
-	int			nrequests = 0;
-	int			components = 0;
-	int			length;
-
-	if (waits[0].together < 2 || waits[0].hold != NULL)
-		return 0;
-	for (length = 0; length < n && nrequests < window && components < BATCH_COMPONENTS; length++)
-	{
-		if (waits[length].hold != NULL)
-			continue;
-		if (waits[length].downgrade != NULL)
-			break;
-		nrequests++;
-		components++;
-		for (const char *c = waits[length].name; *c != '\0'; c++)
-			components += *c == '/';
-	}
-	return nrequests >= BATCH_MIN || is_nowait(&waits[0]) ? length : 0;
-}
-
-/* The entries of a batch, in the order of their names. */
-typedef struct Batch
-{
-	int			n;
-	int			entrynos[BATCH_MAX];
-	uint32		serials[BATCH_MAX];
-	int			nanswered;		/* at the last check */
-} Batch;
-
-/* Has the coordinator answered more requests of the batch since the last call? */
-static bool
-has_progressed(Batch *batch)
-{
-	int			before = batch->nanswered;
-
-	batch->nanswered = 0;
-	for (int i = 0; i < batch->n; i++)
-		if (pg_atomic_read_u32(&zkl_shared->entries[batch->entrynos[i]].phase) != ZKL_PHASE_WANTED)
-			batch->nanswered++;
-	return batch->nanswered > before;
-}
-
-/* Wait for the result of one speculative request. All earlier names are granted. */
-static WaitStep
-wait_for_result(Wait *wait, Batch *batch)
-{
-	ZklEntry   *entry = &zkl_shared->entries[wait->entryno];
-	WaitStep	step;
-
-	pg_atomic_fetch_or_u32(&entry->flags, ZKL_FLAG_REACHED);
-	while ((step = look_at_request(wait, entry)) == WAIT_ON)
-	{
-		/* the worker may have sent later names first */
-		if (has_progressed(batch))
-			restart_clock(wait);
-		sleep_for(wait, (do_what_is_due(wait, entry) + 999) / 1000);
-		zkl_guard_check();
-	}
-	if (step == WAIT_TAKEN)
-	{
-		/* the statistics count the request that follows instead */
-		uint32		flags = pg_atomic_fetch_and_u32(&entry->flags, ~ZKL_FLAG_REACHED);
-
-		wait->seen_taken = wait->phase == ZKL_PHASE_BUSY;
-		wait->raced = (flags & ZKL_FLAG_RACED) != 0;
-	}
-	return step;
-}
-
-/* Has the worker freed this released entry? Then its contender is gone. */
-static bool
-is_gone(const Batch *batch, int i)
-{
-	ZklEntry   *entry = &zkl_shared->entries[batch->entrynos[i]];
-	ZklPhase	phase = pg_atomic_read_u32(&entry->phase);
-
-	pg_read_barrier();
-	return phase == ZKL_PHASE_FREE || phase == ZKL_PHASE_FILLING || entry->serial != batch->serials[i];
-}
-
-/*
- * Withdraw the requests of the batch from "first" on, and wait until they are gone, so that they
- * block no other caller and count against no quota. "wait" is the name that is taken. At its
- * deadline this returns, and the ordinary request that follows reports the timeout.
- */
-static WaitStep
-withdraw(Wait *wait, const Batch *batch, int first)
-{
-	zkl_pending_let_go_last(batch->n - first);
-	restart_clock(wait);
-	while (first < batch->n)
-	{
-		ZklTime		now;
-		ZklTime		left;
-
-		if (is_gone(batch, first))
-		{
-			first++;
-			continue;
-		}
-		if (zkl_pending_is_lost())
-			return WAIT_AGAIN;
-		now = zkl_now();
-		left = wait->deadline == 0 ? ZKL_MS(100) : wait->deadline - now;
-		if (left <= 0)
-			break;
-		tell_trouble(wait, now);
-		sleep_for(wait, Min(left, ZKL_MS(100)) / 1000);
-		zkl_guard_check();
-	}
-	restart_clock(wait);
-	return WAIT_TAKEN;
-}
-
-/*
- * Try these n names at once. *kept is set to the length of the prefix that is granted or was held
- * before. With WAIT_TAKEN the name after that prefix is taken, and it and all later names have no
- * pending entry.
- */
-static WaitStep
-try_batch(Wait *waits, int n, int *kept)
-{
-	Batch		batch = {.n = 0};
-	WaitStep	step = WAIT_GRANTED;
-	int			ngranted = 0;
-
-	for (int i = 0; i < n; i++)
-	{
-		if (waits[i].hold != NULL)
-			continue;
-		Assert(batch.n < BATCH_MAX);
-		waits[i].start = zkl_now();
-		batch.serials[batch.n] = submit(&waits[i], true)->serial;
-		batch.entrynos[batch.n++] = waits[i].entryno;
-	}
-	zkl_ring_doorbells(batch.entrynos, batch.n);
-
-	for (*kept = 0; *kept < n; (*kept)++)
-	{
-		Wait	   *wait = &waits[*kept];
-
-		if (wait->before > 0)
-			restart_clock(wait);
-		if (wait->hold != NULL)
-			wait_for_lease(wait, wait->hold);
-		else if ((step = wait_for_result(wait, &batch)) == WAIT_GRANTED)
-			ngranted++;
-		else
-			break;
-	}
-	/* the worker counts these grants now */
-	zkl_ring_doorbells(batch.entrynos, ngranted);
-	if (step != WAIT_TAKEN)
-		return step;
-	for (int i = *kept; i < n; i++)
-		waits[i].entryno = -1;
-	return withdraw(&waits[*kept], &batch, ngranted);
-}
-
-/*
- * Two concurrent tries for the same names can each win some of them, and both would fail. The
- * call that lost the earliest name withdraws. The other one repeats its try here until "until",
- * with growing pauses, to give it time for that.
- */
-static WaitStep
-outlast_rival(Wait *wait, ZklTime until)
-{
-	WaitStep	step = WAIT_TAKEN;
-	int			kept;
-
-	for (ZklTime pause = ZKL_MS(1); step == WAIT_TAKEN && zkl_now() < until; pause *= 2)
-	{
-		ZklTime		next = Min(zkl_now() + pause, until);
-
-		while (zkl_now() < next)
-		{
-			sleep_for(wait, (next - zkl_now()) / 1000);
-			zkl_guard_check();
-		}
-		step = try_batch(wait, 1, &kept);
-	}
-	return step;
-}
-
-/* Acquire one name of the call with an ordinary request, unless it is held. */
-static WaitStep
-wait_for_one(Wait *wait)
+WaitStep
+zkl_wait_for_one(Wait *wait)
 {
 	if (wait->before > 0)
 		restart_clock(wait);
@@ -1045,53 +768,6 @@ wait_for_one(Wait *wait)
 	if (wait->turn && (wait + 1)->hold != NULL)
 		return WAIT_GRANTED;
 	return wait_for_grant(wait);
-}
-
-/*
- * Acquire the names in order. What is granted stays pending until the last one is. Each collision
- * halves the size of the batches and each success doubles it, so the number of withdrawn requests
- * stays linear in n even if every name is taken.
- */
-static WaitStep
-wait_for_all(Wait *waits, int n)
-{
-	int			window = BATCH_MAX;
-	ZklTime		rival_until = 0;
-	int			i = 0;
-
-	while (i < n)
-	{
-		int			length = batch_length(&waits[i], n - i, window);
-		WaitStep	step = WAIT_TAKEN;
-
-		if (length > 0)
-		{
-			int			kept;
-
-			step = try_batch(&waits[i], length, &kept);
-			i += kept;
-			if (step == WAIT_GRANTED)
-			{
-				window = Min(2 * window, BATCH_MAX);
-				continue;
-			}
-			window = Max(window / 2, 1);
-			if (step == WAIT_TAKEN && i > 0 && is_nowait(&waits[i]))
-			{
-				if (rival_until == 0 && waits[i].raced)
-					rival_until = zkl_now() + RIVAL_WITHIN;
-				step = outlast_rival(&waits[i], rival_until);
-			}
-		}
-		else if (window < BATCH_MIN)
-			window++;
-		if (step == WAIT_TAKEN)
-			step = wait_for_one(&waits[i]);
-		if (step != WAIT_GRANTED)
-			return step;
-		i++;
-	}
-	return zkl_pending_is_lost() ? WAIT_AGAIN : WAIT_GRANTED;
 }
 
 /* All are granted: make holds of them, but for the turn at a semaphore. */
@@ -1139,7 +815,7 @@ acquire(Wait *waits, int n)
 				waits[i].seen_taken = false;
 			}
 			prepare(waits, n);
-			step = wait_for_all(waits, n);
+			step = zkl_wait_for_all(waits, n);
 			if (step == WAIT_GRANTED)
 			{
 				bool		granted = false;
