@@ -36,17 +36,10 @@ zkl_text_for_message(const char *utf8)
 char *
 zkl_lock_label(const char *name)
 {
-	static const char *const suffixes[] = {ZKL_SEMAPHORE_LEASES, ZKL_SEMAPHORE_LOCKS};
-	size_t		len = strlen(name);
+	size_t		stem = zkl_name_stem(name, strlen(name));
 
-	for (int i = 0; i < lengthof(suffixes); i++)
-	{
-		size_t		suffix_len = strlen(suffixes[i]);
-
-		if (len > suffix_len && strcmp(name + len - suffix_len, suffixes[i]) == 0)
-			return psprintf("semaphore \"%s\"",
-							zkl_show_lock_name(pnstrdup(name, len - suffix_len), ZKL_TEXT_MESSAGE));
-	}
+	if (name[stem] != '\0')
+		return psprintf("semaphore \"%s\"", zkl_show_lock_name(pnstrdup(name, stem), ZKL_TEXT_MESSAGE));
 	return psprintf("lock \"%s\"", zkl_show_lock_name(name, ZKL_TEXT_MESSAGE));
 }
 

@@ -131,17 +131,23 @@ zkl_name_check(const char *name, size_t len)
 	return zkl_name_fault(name, len).error;
 }
 
-bool
-zkl_is_queue_name(const char *name, size_t len)
+size_t
+zkl_name_stem(const char *name, size_t len)
 {
 	size_t		last = len;
 
 	while (last > 0 && name[last - 1] != '/')
 		last--;
-	if (last > 0 && len <= ZKL_NAME_MAX &&
+	if (last > 1 &&
 		(component_is(name + last, len - last, "locks") || component_is(name + last, len - last, "leases")))
-		len = last - 1;
-	return zkl_name_check(name, len) == ZKL_NAME_OK;
+		return last - 1;
+	return len;
+}
+
+bool
+zkl_is_queue_name(const char *name, size_t len)
+{
+	return len <= ZKL_NAME_MAX && zkl_name_check(name, zkl_name_stem(name, len)) == ZKL_NAME_OK;
 }
 
 const char *

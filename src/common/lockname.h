@@ -67,6 +67,12 @@ typedef struct ZklNameFault
 /* Is this a valid lock name? "len" bytes at "name", which may hold anything. */
 extern ZklNameError zkl_name_check(const char *name, size_t len);
 
+/*
+ * Return the length of the name without ZKL_SEMAPHORE_LOCKS or ZKL_SEMAPHORE_LEASES at its end, or
+ * "len" if it has no such suffix. The name need not be valid.
+ */
+extern size_t zkl_name_stem(const char *name, size_t len);
+
 /* Whether it is a lock name, or that of one of a semaphore's two directories. */
 extern bool zkl_is_queue_name(const char *name, size_t len);
 

@@ -238,20 +238,12 @@ log_removal(Etcd *etcd, const char *key)
 {
 	char		lock[KEY_SIZE];
 	const char *contender = split_key(etcd, key, lock);
-	size_t		len;
 
 	assert(contender != NULL);
-
-	/*
-	 * another client can put any bytes on our lease; a semaphore's suffix is
-	 * not part of its name
-	 */
-	len = strlen(lock);
-	if (len > strlen(ZKL_SEMAPHORE_LEASES) && strcmp(lock + len - strlen(ZKL_SEMAPHORE_LEASES), ZKL_SEMAPHORE_LEASES) == 0)
-		len -= strlen(ZKL_SEMAPHORE_LEASES);
+	/* another client can put any bytes on our lease */
 	etcd_log(etcd, "The key was on this server's lease, but no request owned it.",
 			 "zklock: removed orphaned etcd key \"%s\" of lock \"%s\"", contender,
-			 zkl_name_check(lock, len) == ZKL_NAME_OK ? lock : "?");
+			 zkl_is_queue_name(lock, strlen(lock)) ? lock : "?");
 }
 
 static void

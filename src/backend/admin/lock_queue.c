@@ -31,24 +31,17 @@ ZKL_SQL_FUNCTION(zkl_lock_queue);
 void
 zkl_queue_argument(FunctionCallInfo fcinfo, char name[ZKL_NAME_MAX + 1])
 {
-	static const char *const suffixes[] = {"", ZKL_SEMAPHORE_LEASES, ZKL_SEMAPHORE_LOCKS};
 	char	   *given;
-	size_t		len;
-	int			i;
+	size_t		stem;
 
 	if (PG_ARGISNULL(0))
 		ereport(ERROR,
 				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
 				 errmsg("lock name must not be null")));
 	given = text_to_cstring(PG_GETARG_TEXT_PP(0));
-	len = strlen(given);
-	for (i = lengthof(suffixes) - 1; i > 0; i--)
-		if (len > strlen(suffixes[i]) &&
-			strcmp(given + len - strlen(suffixes[i]), suffixes[i]) == 0)
-			break;
-	given[len - strlen(suffixes[i])] = '\0';
-	zkl_check_shown_name(given, name);
-	if (strlcat(name, suffixes[i], ZKL_NAME_MAX + 1) > ZKL_NAME_MAX)
+	stem = zkl_name_stem(given, strlen(given));
+	zkl_check_shown_name(pnstrdup(given, stem), name);
+	if (strlcat(name, given + stem, ZKL_NAME_MAX + 1) > ZKL_NAME_MAX)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("lock name is too long")));
