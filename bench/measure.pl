@@ -33,6 +33,7 @@ my @sections = (
 	commit => 'what a lock adds to COMMIT',
 	thousand => '1,000 waiters on one lock, on two servers',
 	held => '8,000 locks held: heartbeats, latency, memory',
+	growth => 'CPU time for ten times as many locks or fenced resources',
 	instructions => 'instructions added to statements that use no lock',
 	token => 'zk_fencing_token in a loop',
 	guard => 'the guard at a table',
