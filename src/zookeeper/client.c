@@ -240,6 +240,12 @@ is_wanted(const ZklOp *op, const char *child)
 		strlen(child) >= 10 && strncmp(child, op->prefix, strlen(op->prefix)) == 0;
 }
 
+static int
+compare_bytes(const void *a, const void *b)
+{
+	return strcmp(*(const char *const *) a, *(const char *const *) b);
+}
+
 /* All of them into one block of memory, in their order. */
 static void
 copy_names(ZklOp *op, char *const *children, int nchildren)
@@ -256,8 +262,7 @@ copy_names(ZklOp *op, char *const *children, int nchildren)
 			sorted[op->nnames++] = children[i];
 			size += strlen(children[i]) + 1;
 		}
-	if (!op->want_all)
-		qsort(sorted, op->nnames, sizeof(char *), compare_places);
+	qsort(sorted, op->nnames, sizeof(char *), op->want_all ? compare_bytes : compare_places);
 	to = op->names = malloc(size);
 	if (to == NULL)
 		op->nnames = 0;

@@ -128,7 +128,8 @@ typedef struct ZklOp
 	bool		want_names;		/* the caller's, and */
 	const char *prefix;			/* instead of the contenders those that begin
 								 * so; NULL = the contenders */
-	bool		want_all;		/* instead of either, all children, unsorted */
+	bool		want_all;		/* instead of either, all children, in byte
+								 * order */
 	ZklBatch   *batch;			/* BATCH */
 	ZklListing	listing;		/* LIST; uuid, mode and beside are the
 								 * caller's */

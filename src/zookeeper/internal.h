@@ -192,6 +192,20 @@ typedef struct Asked
 	ZklAnswer  *answer;			/* under construction */
 } Asked;
 
+/* Lists that are kept at one time: for nested directories, and for concurrent listings. */
+#define KEPT_LISTS			8
+
+/* The children of a directory that is listed in several pages. All zero if unused. */
+typedef struct ChildList
+{
+	char		path[ZKL_NOTE_PATH_SIZE];
+	char	   *names;			/* as in ZklOp, in byte order; malloc'ed */
+	int			nnames;
+	const char *last;			/* the last child of the latest page */
+	int			last_index;
+	ZklTime		used_at;
+} ChildList;
+
 struct ZklCoordinator
 {
 	ZklTarget	target;
@@ -286,6 +300,9 @@ struct ZklCoordinator
 
 	/* questions.c */
 	Asked		asked[ZKL_ASKERS];
+
+	/* listing.c */
+	ChildList	kept_lists[KEPT_LISTS];
 
 	/* namesakes.c */
 	ZklTime		namesakes_at;	/* the next look; 0 = no reason for one */

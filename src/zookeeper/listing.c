@@ -3,10 +3,15 @@
  * listing.c
  *	  List the locks and the tick records that ZooKeeper has, one page at a time.
  *
- * A page takes two round trips. The first lists one directory, and selects the
- * next ZKL_LIST_ITEMS children in byte order. The second reads each of them:
- * the children of a lock directory, or the data of a tick record. The cursor is
- * the name of the last child. The backend descends into subdirectories.
+ * A page has the next ZKL_LIST_ITEMS children of one directory, in byte order.
+ * The worker reads each of them: the children of a lock directory, or the data
+ * of a tick record. The cursor is the name of the last child. The backend
+ * descends into subdirectories.
+ *
+ * ZooKeeper returns a directory only as a whole, so the worker keeps the list
+ * for the following pages. A first page always lists the directory, and replaces
+ * the kept list if more pages follow. A kept list is therefore at least as new as
+ * the first page of every listing that uses it.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -46,21 +51,41 @@ listing_op(Zk *zk, ZklReplied replied, int place, int item, ZklTime now)
 	return op;
 }
 
-/* Returns whether the request was sent; else it is to be tried again. */
-bool
-zk_listing_send(Zk *zk, int place, ZklTime now)
+/* Sets the path of the directory that the query lists. */
+static void
+directory_path(const Zk *zk, const ZklQuestion *question, char path[ZKL_NOTE_PATH_SIZE])
 {
-	const ZklQuestion *question = &zk->asked[place].question;
 	int			length = directory_length(question->name);
-	char		path[ZKL_NOTE_PATH_SIZE];
 
 	if (lists_jobs(question))
 		zkl_note_folder(path, zk->target.root, true);
 	else if (length == 0)
-		snprintf(path, sizeof(path), "%s", zk->target.root);
+		snprintf(path, ZKL_NOTE_PATH_SIZE, "%s", zk->target.root);
 	else
-		snprintf(path, sizeof(path), "%s/%.*s", zk->target.root, length - 1, question->name);
-	return zk_sent(zk, zkl_send_list(listing_op(zk, on_directory, place, 0, now), path, false), now);
+		snprintf(path, ZKL_NOTE_PATH_SIZE, "%s/%.*s", zk->target.root, length - 1, question->name);
+}
+
+/* Returns the kept list of this directory. Without one, it returns the least recently used list. */
+static ChildList *
+kept_list(Zk *zk, const char *path)
+{
+	ChildList  *oldest = &zk->kept_lists[0];
+
+	for (ChildList *list = zk->kept_lists; list < zk->kept_lists + KEPT_LISTS; list++)
+	{
+		if (strcmp(list->path, path) == 0)
+			return list;
+		if (list->used_at < oldest->used_at)
+			oldest = list;
+	}
+	return oldest;
+}
+
+static void
+forget_list(ChildList *list)
+{
+	free(list->names);
+	memset(list, 0, sizeof(*list));
 }
 
 /* Whether the child stands for a name with the prefix. If so, sets "name". */
@@ -77,29 +102,30 @@ name_of_child(const ZklQuestion *question, const char *child, char name[ZKL_NAME
 	return valid && strncmp(name, question->name, strlen(question->name)) == 0;
 }
 
-/* Finds the first children after the cursor, in order, and returns their number. */
-static int
-select_children(const ZklQuestion *question, const ZklOp *op, const char *selected[ZKL_LIST_ITEMS])
+/* Fills the page with the first children after the cursor. The list remembers where the page ends. */
+static void
+select_children(const ZklQuestion *question, ChildList *list, ZklAnswer *page)
 {
-	const char *child = op->names;
-	int			n = 0;
+	const char *child = list->names;
+	int			i = 0;
 
-	for (int i = 0; i < op->nnames; i++, child += strlen(child) + 1)
+	if (list->last != NULL && strcmp(list->last, question->cursor) <= 0)
 	{
-		char		name[ZKL_NAME_MAX + 1];
-		int			at;
-
-		if (strcmp(child, question->cursor) <= 0 ||
-			(n == ZKL_LIST_ITEMS && strcmp(child, selected[n - 1]) > 0) ||
-			!name_of_child(question, child, name))
-			continue;
-		if (n < ZKL_LIST_ITEMS)
-			n++;
-		for (at = n - 1; at > 0 && strcmp(selected[at - 1], child) > 0; at--)
-			selected[at] = selected[at - 1];
-		selected[at] = child;
+		child = list->last;
+		i = list->last_index;
 	}
-	return n;
+	for (; i < list->nnames; i++, child += strlen(child) + 1)
+	{
+		if (strcmp(child, question->cursor) <= 0 || !name_of_child(question, child, page->items[page->nitems].name))
+			continue;
+		if (++page->nitems == ZKL_LIST_ITEMS)
+		{
+			snprintf(page->cursor, sizeof(page->cursor), "%s", child);
+			list->last = child;
+			list->last_index = i;
+			return;
+		}
+	}
 }
 
 static bool
@@ -119,14 +145,51 @@ send_item(Zk *zk, int place, int item, ZklTime now)
 	return zk_sent(zk, zkl_send_list(op, path, false), now);
 }
 
+/*
+ * Selects a page from the list and requests its items. Returns whether all requests were sent.
+ * The list is freed after its last page.
+ */
+static bool
+send_page(Zk *zk, int place, ChildList *list, ZklTime now)
+{
+	Asked	   *asked = &zk->asked[place];
+	ZklAnswer  *page = asked->answer;
+
+	zkl_answer_make_page(page);
+	select_children(&asked->question, list, page);
+	list->used_at = now;
+	if (page->cursor[0] == '\0')
+		forget_list(list);
+	asked->pending = page->nitems;
+	for (int i = 0; i < page->nitems; i++)
+		if (!send_item(zk, place, i, now))
+			return false;
+	if (page->nitems == 0)
+		zk_asked_answer(zk, place, ZKL_RC_OK);
+	return true;
+}
+
+/* Returns whether the requests were sent; else the page is to be tried again. */
+bool
+zk_listing_send(Zk *zk, int place, ZklTime now)
+{
+	const ZklQuestion *question = &zk->asked[place].question;
+	char		path[ZKL_NOTE_PATH_SIZE];
+	ChildList  *kept;
+
+	directory_path(zk, question, path);
+	kept = kept_list(zk, path);
+	if (question->cursor[0] != '\0' && strcmp(kept->path, path) == 0)
+		return send_page(zk, place, kept, now);
+	return zk_sent(zk, zkl_send_list(listing_op(zk, on_directory, place, 0, now), path, false), now);
+}
+
 static void
 on_directory(Zk *zk, ZklOp *op, ZklTime now)
 {
 	int			place = op->place / ZKL_LIST_ITEMS;
 	Asked	   *asked = zk_asked_of(zk, op, place);
-	const char *selected[ZKL_LIST_ITEMS];
-	ZklAnswer  *answer;
-	int			n;
+	ChildList	list = {.names = op->names, .nnames = op->nnames};
 
 	if (asked == NULL)
 		return;
@@ -140,20 +203,20 @@ on_directory(Zk *zk, ZklOp *op, ZklTime now)
 		asked->begun = false;
 		return;
 	}
-	answer = asked->answer;
-	zkl_answer_make_page(answer);
-	answer->nitems = asked->pending = n = select_children(&asked->question, op, selected);
-	if (n == ZKL_LIST_ITEMS)
-		snprintf(answer->cursor, sizeof(answer->cursor), "%s", selected[ZKL_LIST_ITEMS - 1]);
-	if (n == 0)
+	if (op->rc != ZKL_RC_OK && op->rc != ZKL_RC_NONODE)
 	{
-		zk_asked_answer(zk, place, op->rc == ZKL_RC_NONODE ? ZKL_RC_OK : op->rc);
+		zk_asked_answer(zk, place, op->rc);
 		return;
 	}
-	for (int i = 0; i < n && asked->begun; i++)
+	op->names = NULL;
+	directory_path(zk, &asked->question, list.path);
+	asked->begun = send_page(zk, place, &list, now);
+	if (list.names != NULL)
 	{
-		(void) name_of_child(&asked->question, selected[i], answer->items[i].name);
-		asked->begun = send_item(zk, place, i, now);
+		ChildList  *kept = kept_list(zk, list.path);
+
+		forget_list(kept);
+		*kept = list;
 	}
 }
 

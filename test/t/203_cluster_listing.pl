@@ -3,6 +3,7 @@
 use strict;
 use warnings;
 
+use List::Util qw(min);
 use Test::More;
 use ZkTest;
 
@@ -116,6 +117,24 @@ sub requests_for
 	return $monitor->query('SELECT requests FROM zk_session') - $before;
 }
 cmp_ok(requests_for(q{zk_cluster_locks('many/flat/', 1)}), '<', 100, 'a short list reads one page');
+
+# A directory is read once for all its pages. Heartbeats count too, so the lowest figure is used.
+# ZooKeeper needs a request for each record, and etcd one for each page.
+my $needed = on_etcd() ? 7 : 1 + 400;
+cmp_ok(min(map { requests_for(q{zk_cluster_jobs('many/')}) } 1 .. 5), '<=', $needed + 1, 'seven pages take no repeated request');
+
+# A listing that was cut short leaves nothing that hides a later name.
+counts(q{zk_cluster_jobs('many/', 1)});
+$holder->query(q{SELECT zk_tick_claim('many/zzz', '2020-01-01')});
+is(counts(q{zk_cluster_jobs('many/')}), '401|401', 'a new name is on the last page');
+$holder->query(q{SELECT zk_lock_release('many/zzz'); SELECT zk_tick_reset('many/zzz')});
+
+# Concurrent listings of one directory are at different pages.
+my @listers = map { ZkTest::Session->new($node_b, user => 'monitor') } 1 .. 3;
+$_->send(q{SELECT string_agg(DISTINCT (SELECT count(DISTINCT name) || '/' || count(*) FROM zk_cluster_jobs('many/', 1000 + i)), ' ')
+	FROM generate_series(1, 5) i}) foreach @listers;
+is($_->wait(60), '400/400', 'a concurrent listing has each name once') foreach @listers;
+$_->quit foreach @listers;
 
 # With a slow network the requests of one page are in flight together, and no more.
 $zk->proxy(1, 'delay', 100);
