@@ -236,6 +236,35 @@ is_within(const Caps *caps, const Use *use)
 		use->all <= zkl_shared->nentries - caps->reserved;
 }
 
+/*
+ * Return the use, or an upper bound of it that is within the caps. "taken" is entries_taken,
+ * including the caller's new entry.
+ *
+ * The bound is this backend's last count plus all entries that any backend has taken since. It
+ * saves the scan of all entries for most requests. An entry that the last scan missed is either
+ * included in "taken", or its owner counts after this call and sees the caller's entry.
+ */
+static Use
+bound_use(const Caps *caps, uint64 taken)
+{
+	static Use	counted;
+	static Oid	counted_role = InvalidOid;
+	static uint64 counted_at = 0;
+
+	if (counted_role == caps->role && taken - counted_at <= (uint64) zkl_shared->nentries)
+	{
+		int			since = (int) (taken - counted_at);
+		Use			bound = {counted.of_backend + since, counted.of_role + since, counted.all + since};
+
+		if (is_within(caps, &bound))
+			return bound;
+	}
+	counted = count_use(caps, 0, false);
+	counted_role = caps->role;
+	counted_at = taken;
+	return counted;
+}
+
 static void
 raise_too_many(const Caps *caps, const Use *use, int more)
 {
@@ -295,16 +324,19 @@ zkl_quota_take_entry(bool patient)
 	index = zkl_entry_take();
 	if (index >= 0)
 	{
+		uint64		taken;
+
 		/*
 		 * who has no bound has no debt either, should he become an ordinary
 		 * role
 		 */
 		zkl_shared->entries[index].role = caps.superuser ? InvalidOid : caps.role;
 		pg_atomic_write_u64(&zkl_owners[index], owner_word(caps.role));
-		pg_memory_barrier();
+		/* this is a memory barrier too */
+		taken = pg_atomic_add_fetch_u64(&zkl_shared->entries_taken, 1);
 		if (caps.superuser)
 			return index;
-		use = count_use(&caps, 0, false);
+		use = bound_use(&caps, taken);
 		if (is_within(&caps, &use))
 			return index;
 		zkl_entry_free(index);

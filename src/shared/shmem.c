@@ -115,6 +115,7 @@ shmem_startup(void)
 		zkl_shared->coordinator_offset = coordinator_offset();
 		pg_atomic_init_u64(&zkl_shared->lease, 0);
 		pg_atomic_init_u32(&zkl_shared->losses, 0);
+		pg_atomic_init_u64(&zkl_shared->entries_taken, 0);
 		pg_atomic_init_u32(&zkl_shared->worker_procno, PG_UINT32_MAX);
 		pg_atomic_init_u32(&zkl_shared->worker_pid, 0);
 		pg_atomic_init_u64(&zkl_shared->mark, 0);

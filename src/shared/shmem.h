@@ -153,6 +153,8 @@ typedef struct ZklShared
 	ZklBoard	board;
 	ZklAllowance allowances[ZKL_ALLOWANCES];
 	ZklJobCount jobs[ZKL_ALLOWANCES];
+	pg_atomic_uint64 entries_taken; /* ever; a backend adds one after it has
+									 * written zkl_owners */
 
 	/*
 	 * set with fetch-or by owners, exchanged for 0 by the worker: which
