@@ -56,6 +56,33 @@ open_standard_descriptors(void)
 			report_fatal(STATUS_SYSTEM, "could not open /dev/null: %s", strerror(errno));
 }
 
+static void
+exit_on_signal(int signo)
+{
+	_exit(128 + signo);
+}
+
+/*
+ * The kernel discards signals that process 1 does not handle. In a container,
+ * the wrapper would then start the command after a request to stop.
+ */
+static void
+handle_signals_as_init(void)
+{
+	static const int ending[] = {SIGHUP, SIGINT, SIGQUIT, SIGTERM};
+
+	for (size_t i = 0; i < sizeof(ending) / sizeof(ending[0]); i++)
+	{
+		struct sigaction action;
+
+		if (sigaction(ending[i], NULL, &action) == 0 && action.sa_handler != SIG_IGN)
+		{
+			action.sa_handler = exit_on_signal;
+			sigaction(ending[i], &action, NULL);
+		}
+	}
+}
+
 /*
  * Lets the previous holder's command end. Returns after a successful check
  * that was sent after the grace period; exits if the lock is lost.
@@ -246,6 +273,8 @@ main(int argc, char **argv)
 	sigprocmask(SIG_BLOCK, &sigpipe, &original_mask);
 
 	/* Until the command starts, a signal ends the wrapper and its request. */
+	if (getpid() == 1)
+		handle_signals_as_init();
 	connection = connection_open(&options);
 	if (setenv("ZKLOCK_TOKEN", connection_acquire(connection), 1) != 0)
 		report_fatal(STATUS_SYSTEM, "could not set ZKLOCK_TOKEN: %s", strerror(errno));

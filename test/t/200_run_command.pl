@@ -175,6 +175,17 @@ sql($node, q{SELECT zk_lock_break('early')});
 ends($early, 70, qr/was lost before the command started/, 'a loss in the grace period');
 is($early->stdout, '', 'the command has not run');
 
+SKIP:
+{
+	my @container = qw(unshare --user --map-current-user --pid --fork --kill-child);
+	skip 'this user cannot create a process namespace', 2 if system("@container true 2>/dev/null") != 0;
+	my $init = run({ prepare => sub { exec @container, qw(zklock-run -g 1min init -- echo ran) } });
+	$init->await(stderr => qr/acquired/);
+	kill 'TERM', -$init->pid;
+	is($init->status, 143, 'as process 1 of a container, SIGTERM ends the wait');
+	is($init->stdout, '', 'the command has not run');
+}
+
 $zk->proxy(1, 'freeze');
 ends(run(qw(-n offline -- true)), 69, qr/could not acquire lock "offline"/, '-n without the coordinator');
 my $delayed = job('offline', 'true');
