@@ -106,6 +106,12 @@ is(sql($node, q{SELECT has_function_privilege('batch', 'app.zk_lock_acquire(inte
 is(sql($node, q{DO $$ BEGIN PERFORM app.zk_revoke('batch', 'job'); END $$; SELECT has_schema_privilege('batch', 'app', 'USAGE')}, 'shared'),
 	't', 'USAGE stays on a schema that has other objects');
 
+my $passed_on = q{BEGIN; GRANT EXECUTE ON FUNCTION zk_lock_break TO admin WITH GRANT OPTION;
+	SET ROLE admin; GRANT EXECUTE ON FUNCTION zk_lock_break TO batch; RESET ROLE;};
+like(attempt("$passed_on SELECT zk_revoke('batch', 'operate')"), qr/WARNING:  01006: role "batch" keeps its privilege on zk_lock_break/,
+	'a privilege from another grantor stays, with a warning');
+like(attempt("$passed_on SELECT zk_revoke('admin', 'operate')"), qr/ERROR:  2BP01/, 'a privilege that was passed on is not revoked');
+
 # Bad input changes nothing.
 foreach my $function (qw(zk_grant zk_revoke))
 {

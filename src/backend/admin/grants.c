@@ -34,6 +34,7 @@
 #include "utils/syscache.h"
 
 #include "backend/functions.h"
+#include "common/encoding.h"
 
 /* Each level is a bit. */
 enum
@@ -309,6 +310,18 @@ owns_schema(const Request *request)
 	return GetSysCacheOid1(NAMESPACEOID, Anum_pg_namespace_nspowner, ObjectIdGetDatum(request->schema)) == request->role;
 }
 
+/* A superuser's REVOKE acts as the owner, and removes only the owner's grants. */
+static void
+warn_of_other_grantor(const Request *request, const Privilege *privilege)
+{
+	ereport(WARNING,
+			(errcode(ERRCODE_WARNING_PRIVILEGE_NOT_REVOKED),
+			 errmsg("role \"%s\" keeps its privilege on %s", zkl_show_bytes(GetUserNameFromId(request->role, false), ZKL_TEXT_MESSAGE),
+					privilege->object),
+			 errdetail("A role with the grant option has granted it."),
+			 errhint("Revoke the privilege as that role.")));
+}
+
 /* zk_grant(role text, level text) returns void */
 Datum
 zkl_grant(PG_FUNCTION_ARGS)
@@ -348,7 +361,14 @@ zkl_revoke(PG_FUNCTION_ARGS)
 	for (int i = 0; i < lengthof(privileges); i++)
 	{
 		if ((privileges[i].levels & request.level) && !(privileges[i].levels & kept_levels))
+		{
 			change_privilege(&request, &privileges[i]);
+			if (role_has(&request, &privileges[i]))
+			{
+				warn_of_other_grantor(&request, &privileges[i]);
+				any_left = true;
+			}
+		}
 		else
 			any_left |= has[i];
 	}
