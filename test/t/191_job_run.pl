@@ -148,6 +148,9 @@ is(sql($ledger, q{SELECT count(*) FROM entry WHERE job IN ('atomic', 'definer')}
 $session->query('SELECT as_definer(); SET zklock.backend_level = off');
 like(run('atomic', 'CREATE TEMP TABLE t ON COMMIT DROP AS TABLE entry; INSERT INTO t TABLE second.entry; ' . work('atomic'), $target),
 	qr/\Adone/, 'temporary tables, reads, an earlier connection and zklock.backend_level = off are allowed');
+sql($node, q{SELECT lo_from_bytea(4711, 'blob')});
+like(run('blob', q{INSERT INTO ledger.entry VALUES (convert_from(lo_get(4711), 'UTF8'), $1)}, $target), qr/\Adone/,
+	'so is reading a large object');
 fails(call_job('pooled', 'SELECT 1'), '55000: backend-level locks are turned off', 'without a target, backend-level locks must be on');
 $session->query('RESET zklock.backend_level');
 

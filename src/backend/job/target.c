@@ -14,6 +14,7 @@
  */
 #include "postgres.h"
 
+#include "access/xact.h"
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
 #include "catalog/pg_class.h"
@@ -204,9 +205,14 @@ commits_separately(Oid relation, Oid server)
 			return server_of(relation)->serverid != server;
 		case RELKIND_RELATION:
 		case RELKIND_MATVIEW:
-			/* Creating a temporary table writes to the catalogs. */
+
+			/*
+			 * Creating a temporary table writes to the catalogs. Reading a
+			 * large object takes the same lock as writing one, but assigns no
+			 * transaction ID.
+			 */
 			if (IsCatalogRelationOid(relation))
-				return relation == LargeObjectRelationId;
+				return relation == LargeObjectRelationId && TransactionIdIsValid(GetTopTransactionIdIfAny());
 			return get_rel_persistence(relation) != RELPERSISTENCE_TEMP;
 		default:
 			return false;
