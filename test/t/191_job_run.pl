@@ -154,6 +154,9 @@ like(run('blob', q{INSERT INTO ledger.entry VALUES (convert_from(lo_get(4711), '
 fails(call_job('pooled', 'SELECT 1'), '55000: backend-level locks are turned off', 'without a target, backend-level locks must be on');
 $session->query('RESET zklock.backend_level');
 
+fails(call_job('reset', q{SELECT zk_tick_reset('reset')}), 'ZK002: .*HINT:  The work of this tick may run twice\.\n',
+	'the record is reset during the run');
+
 # Bad arguments
 my %good = (name => q{'bad'}, command => q{'SELECT 1'}, every => q{'1 day'}, first_at => q{'2020-01-01'}, time_zone => q{'UTC'}, retry => 'true');
 sub call_with { my %args = (%good, @_); return 'CALL zk_job_run(' . join(', ', map { "$_ => $args{$_}" } sort keys %args) . ')'; }

@@ -513,6 +513,7 @@ static void
 refuse_lost_claim(const Job *job, const Claim *claim)
 {
 	bool		reset = job->ticks.token == 0;
+	const ZklHold *hold = zkl_holds_find(claim->name);
 
 	if (strcmp(job->ticks.claim, claim->id) == 0)
 		return;
@@ -523,6 +524,8 @@ refuse_lost_claim(const Job *job, const Claim *claim)
 			 reset ?
 			 errdetail("The tick record was reset after the claim.") :
 			 errdetail("A tick has since been claimed by %s.", describe_claimant(&job->ticks)),
+			 hold != NULL && hold->of_job ?
+			 errhint("The work of this tick may run twice.") :
 			 reset || claim->retry ?
 			 errhint("The work of this tick may run twice. Release the lock with zk_lock_release.") :
 			 errhint("Release the lock with zk_lock_release.")));
