@@ -25,8 +25,13 @@ my $zk = coordinator(tick => 500)->start;
 my $jobs = zk_server('jobs', $zk);
 my $accounts = PostgreSQL::Test::Cluster->new('accounts');
 $accounts->init(allows_streaming => 'logical');
+my $hba = $accounts->data_dir . '/pg_hba.conf';
+my $trusted = slurp_file($hba);
+unlink $hba;
+append_to_file($hba, "local all billing scram-sha-256\n$trusted");
 $accounts->start;
-$accounts->safe_psql('postgres', 'CREATE ROLE billing LOGIN');
+$accounts->safe_psql('postgres', $doc =~ /`(CREATE ROLE billing .*?)`/);
+local $ENV{PGPASSWORD} = 'change-me';
 
 # The example with this rig's servers in place of the named ones.
 sub example
@@ -84,8 +89,11 @@ $holder->query(q{CREATE TRIGGER guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNC
 is($holder->query(example('unguarded')), 'heir|ledger|guard', 'a child without a guard is found');
 $holder->query('SET client_min_messages = warning; DROP TABLE heir, guarded_heir');
 
-# dblink; then with the token of a holder whose time is over.
+# From here on the holder is an ordinary role.
 $holder->query('SET client_min_messages = warning; CREATE EXTENSION dblink');
+unlike($holder->query(example('remote-server') . 'SET SESSION AUTHORIZATION billing'), qr/ERROR/, 'a superuser prepares the server');
+
+# dblink; then with the token of a holder whose time is over.
 my $old = $holder->query(q{SELECT zk_lock_acquire('billing/nightly')});
 $holder->query(q{SELECT zk_lock_release('billing/nightly')});
 unlike($holder->query(example('dblink')), qr/ERROR/, 'the holder writes through dblink');
@@ -98,7 +106,6 @@ is(entries('ledger', 'through dblink'), 1, 'and nothing is written');
 $holder->query('SELECT zk_lock_release_all()');
 
 # postgres_fdw with zk_fence_present.
-$accounts->safe_psql('postgres', example('remote-grant'));
 unlike($holder->query(example('remote-import') . example('remote-present')), qr/ERROR/, 'the holder presents its token through postgres_fdw');
 is(entries('ledger', 'presented through postgres_fdw'), 1, 'and its row is there');
 
