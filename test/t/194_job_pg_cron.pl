@@ -43,7 +43,8 @@ cron.use_background_workers = @{[ $name eq 'b' ? 'on' : 'off' ]}
 END
 	sql($servers[-1], <<'END');
 CREATE ROLE billing LOGIN;
-CREATE TABLE orders AS SELECT timestamptz '2020-01-01' AS at, amount FROM generate_series(1, 4) amount;
+CREATE TABLE orders AS SELECT (current_date - day + time '12:00') AT TIME ZONE 'Europe/Berlin' AS at, amount
+	FROM generate_series(-2, 7) day, generate_series(1, 4) amount;
 GRANT SELECT ON orders TO billing;
 END
 	sql($servers[-1], $block{server} =~ s/host 'ledger\.example', dbname 'accounts'/host '$host', port '$port', dbname 'postgres'/r);
@@ -71,7 +72,7 @@ foreach my $minute (1 .. 2)
 my ($rows, $days, $span, $amounts) = split /\|/, sql($ledger, 'SELECT count(*), count(DISTINCT day), max(day) - min(day) + 1, array_agg(DISTINCT amount) FROM entry');
 like($days, qr/^[234]$/, 'the nights within max_delay are billed');
 is("$rows $span", "$days $days", 'each once, without a gap');
-is($amounts, '{10}', 'from the local orders');
+is($amounts, '{10}', 'from the local orders of that day');
 is(sql($ledger, q{SELECT (tick AT TIME ZONE 'Europe/Berlin')::date = (SELECT max(day) FROM entry) FROM zk_fence_remote}), 't', 'the target shows the last tick');
 like(slurp_file($ledger->logfile), qr/identity="billing" method=scram-sha-256/, 'billing has logged in with its password');
 
