@@ -131,7 +131,11 @@ look_up(Etcd *etcd, ZklTime now)
 	}
 	if (addresses == NULL)
 	{
-		lose_member(etcd, error, now);
+		char		why[ZKL_TROUBLE_SIZE];
+
+		/* lose_member() frees the resolution, which owns the text */
+		snprintf(why, sizeof(why), "%s", error);
+		lose_member(etcd, why, now);
 		return;
 	}
 	choose_address(etcd, addresses);
