@@ -135,11 +135,14 @@ my $entries = q{SELECT string_agg(split_part(name, '/', 2) || ' ' || state, ',' 
 	$one->send('SELECT cardinality(zk_locks_acquire(' . names('lost', 8) . '))');
 	my $waits = q{SELECT name FROM zk_locks WHERE ahead > 0};
 	becomes($waits, 'lost/005', 'the call waits');
-	$other->send(q{SELECT zk_lock_acquire('lost/002') > 0});
+	# $other would be in a deadlock with the call.
+	my $next = ZkTest::Session->new($far);
+	$next->send(q{SELECT zk_lock_acquire('lost/002') > 0});
 	nodes_become($zk, 'lost/002', 2, 30) // die 'no second contender';
 	lose($zk, 'lost/002');
-	is($other->wait(30), 't', 'a lost name goes to the next waiter');
+	is($next->wait(30), 't', 'a lost name goes to the next waiter');
 	becomes($entries, '001 held,002 waiting', 'the call starts again and holds no later name');
+	$next->quit;
 	$other->query('SELECT zk_lock_release_all()');
 	is($one->wait(30), 8, 'and gets all');
 	release_all();
