@@ -82,6 +82,35 @@ test_frames(void)
 	CHECK(memcmp(head, "\0\0\1\2\3", sizeof(head)) == 0, "a head");
 }
 
+/* A large message arrives in many small parts. Its buffer must not grow for each of them. */
+static void
+test_frame_growth(void)
+{
+	static const uint8_t part[1024];
+	const size_t nparts = 2000;
+	uint8_t		head[ZKL_ETCD_FRAME_HEAD];
+	ZklEtcdFrame frame = {.nhead = 0};
+	const uint8_t *at = head;
+	size_t		left = sizeof(head);
+	ZklEtcdFrameResult result;
+	int			enlargements = 0;
+
+	zkl_etcd_frame_head(head, nparts * sizeof(part));
+	result = zkl_etcd_frame_take(&frame, &at, &left);
+	for (size_t i = 0; i < nparts && result == ZKL_ETCD_FRAME_MORE; i++)
+	{
+		size_t		room = frame.room;
+
+		at = part;
+		left = sizeof(part);
+		result = zkl_etcd_frame_take(&frame, &at, &left);
+		enlargements += frame.room != room;
+	}
+	CHECK(result == ZKL_ETCD_FRAME_WHOLE && frame.room == frame.len, "the buffer ends at the size of the message");
+	CHECK(enlargements <= 12, "it was enlarged %d times", enlargements);
+	zkl_etcd_frame_free(&frame);
+}
+
 static void
 test_outcomes(void)
 {
@@ -738,6 +767,7 @@ main(void)
 	snprintf(address, sizeof(address), "127.0.0.1:%d", ntohs(sock.sin_port));
 
 	test_frames();
+	test_frame_growth();
 	test_outcomes();
 	test_nesting();
 	for (size_t step = 1; step <= 16384; step *= 16384)

@@ -44,8 +44,8 @@ make_room(ZklEtcdFrame *frame, size_t more)
 		room = 1;
 	if (frame->message != NULL && room <= frame->room)
 		return true;
-	if (room < 2 * frame->room && 2 * frame->room <= frame->len)
-		room = 2 * frame->room;
+	if (room < 2 * frame->room)
+		room = 2 * frame->room <= frame->len ? 2 * frame->room : frame->len;
 	message = realloc(frame->message, room);
 	if (message == NULL)
 		return false;
