@@ -35,9 +35,12 @@ void
 etcd_namesakes_read(Etcd *etcd, EtcdTxn *txn)
 {
 	char		prefix[KEY_SIZE];
+	EtcdRange  *range;
 
 	members_prefix(etcd, prefix);
-	etcd_get_all(&etcd->arena, txn, ETCD_THEN, prefix)->limit = KEYS_MAX;
+	range = etcd_get_all(&etcd->arena, txn, ETCD_THEN, prefix);
+	range->limit = KEYS_MAX;
+	range->serializable = ZKL_ETCD_BROKEN(RANGE);
 }
 
 /* The session of a key of our name; 0 if it has another one. */
