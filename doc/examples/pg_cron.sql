@@ -16,7 +16,8 @@ GRANT SELECT, INSERT ON entry TO billing;
 
 -- ---------------------------------------------------------------------
 -- 2. On each server, as a superuser, in the database that cron.database_name names.
---    postgresql.conf has shared_preload_libraries = 'zklock, pg_cron' and cron.use_background_workers = on.
+--    postgresql.conf has shared_preload_libraries = 'zklock, pg_cron'
+--    and cron.use_background_workers = on.
 
 CREATE EXTENSION IF NOT EXISTS zklock;
 CREATE EXTENSION IF NOT EXISTS pg_cron;
@@ -38,7 +39,7 @@ IMPORT FOREIGN SCHEMA public LIMIT TO (zk_fence_remote, entry) FROM SERVER ledge
 CREATE PROCEDURE ledger.bill(tick timestamptz) LANGUAGE sql AS $$
 	INSERT INTO ledger.entry
 	SELECT (tick AT TIME ZONE 'Europe/Berlin')::date, sum(amount) FROM orders
-	WHERE at < tick AND at AT TIME ZONE 'Europe/Berlin' >= tick AT TIME ZONE 'Europe/Berlin' - interval '1 day';
+	WHERE (at AT TIME ZONE 'Europe/Berlin')::date = (tick AT TIME ZONE 'Europe/Berlin')::date - 1;
 $$;
 
 SELECT cron.schedule('billing', '* * * * *', $$
