@@ -31,6 +31,11 @@ my @faults = (
 	[ 'nothing gets through for longer than the session timeout', sub { $zk->proxy(undef, 'freeze') },
 		sub { $zk->proxy(undef, 'pass') }, 7 ]);
 
+# zookeeper_close() can queue the open requests for a thread that has already ended, and never frees
+# them. Only the library's own allocations are ignored: the context is the caller of malloc() alone.
+append_to_file("$program.supp", "leak:libzookeeper_mt.so\n");
+local $ENV{LSAN_OPTIONS} = "suppressions=$program.supp:malloc_context_size=2";
+
 diag("seed $seed");
 my ($out, $err) = ('', '');
 my $run = start([ $program, on_etcd() ? 'etcd' : 'zookeeper', $zk->hosts, '/zklock', $seed, $seconds ], '<', \undef, '>', \$out, '2>', \$err);
