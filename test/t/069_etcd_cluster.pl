@@ -9,6 +9,7 @@ use Time::HiRes qw(time);
 use File::Temp qw(tempdir);
 use EtcdCluster;
 use IO::Select;
+use IPC::Run ();
 use POSIX ();
 use ZkProcess qw(poll process_state);
 BEGIN { require ZkTest if ($ENV{ZKLOCK_COORDINATOR} // '') eq 'etcd'; }
@@ -277,14 +278,24 @@ SKIP:
 	skip 'openssl is not installed', 3 if system('openssl version >/dev/null 2>&1');
 	my $tls = EtcdCluster->new(tls => 'client', name => 'tls')->start;
 	like($tls->hosts, qr{^etcds://}, 'TLS: hosts');
+
+	# In TLS 1.3 the server accepts or rejects a certificate after the client's handshake has ended.
+	# The client sends nothing, because a write to a rejected connection can fail before it reads the alert.
+	my $settings_frame = qr/\x00\x00.\x04\x00{5}/s;
+	my $alert = qr/alert (?:bad certificate|unknown ca|certificate required)/;
 	my $connect = sub {
 		my ($name) = @_;
-		my $port = $tls->{port}{1}{client};
 		my $file = $tls->tls_file($name);
-		my $output = `(echo; sleep 1) | openssl s_client -connect 127.0.0.1:$port -alpn h2 -verify_return_error -CAfile @{[ $tls->tls_file('ca.crt') ]} -cert $file.crt -key $file.key 2>&1`;
-		return $output =~ /ALPN protocol: h2/ && $output !~ /alert/;
+		my $output = '';
+		my $client = IPC::Run::start([
+			qw(openssl s_client -ign_eof -alpn h2 -verify_return_error -connect), "127.0.0.1:$tls->{port}{1}{client}",
+			'-CAfile', $tls->tls_file('ca.crt'), '-cert', "$file.crt", '-key', "$file.key" ],
+			'<', '/dev/null', '>&', \$output);
+		poll(sub { $client->pump_nb; $output =~ /$settings_frame|$alert/ }, 30);
+		$client->kill_kill;
+		return $output;
 	};
-	ok($connect->('client'), 'TLS: our certificate');
-	ok(!$connect->('other'), 'TLS: one of somebody else');
+	like($connect->('client'), $settings_frame, 'TLS: our certificate');
+	like($connect->('other'), $alert, 'TLS: one of somebody else');
 }
 done_testing();
