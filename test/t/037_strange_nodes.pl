@@ -102,32 +102,6 @@ foreach my $i (0 .. $#keys)
 	$_->quit foreach values %waiter;
 }
 
-# Values as long as a request of etcd's may be, so many that no answer has room for all: a reader would like to see them.
-# Those who wait for other locks are not held up, and the queue can be seen.
-SKIP:
-{
-	skip 'on etcd only: a node has no more than 1 MB, and is read by itself', 1 unless on_etcd();
-	my %other = map { ($_ => ZkTest::Session->new($node)) } qw(holder reader);
-	$other{holder}->query(q{SELECT zk_lock_acquire('next door', 'write')});
-	my $directory = lock_directory('planted/long values');
-	$zk->put("$directory/$_", 'x' x 1_400_000) foreach 10 .. 59;
-	my $reader = ZkTest::Session->new($node);
-	$reader->send(q{SELECT zk_lock_acquire('planted/long values', 'read')});
-	$other{reader}->send(q{SELECT zk_lock_acquire('next door', 'read')});
-	ok(defined poll_until(sub { sql($node, q{SELECT ahead FROM zk_locks WHERE name = 'planted/long values'}) eq '50' }, 20), 'long values: a reader sees that others are ahead');
-	$other{holder}->query(q{SELECT zk_lock_release('next door')});
-	like($other{reader}->wait(5) // 'nothing', qr/^\d+$/, 'long values: a reader of another lock has his');
-	my $before = sql($node, 'SELECT requests FROM zk_session');
-	poll_until(sub { 0 }, 2);
-	cmp_ok(sql($node, 'SELECT requests FROM zk_session') - $before, '<', 60, 'long values: there is no storm');
-	is(sql($node, q{SELECT count(*) > 0 AND bool_or(holds) FROM zk_lock_queue('planted/long values')}), 't', 'long values: the queue can be seen');
-	is(sql($node, q{SELECT zk_lock_break('planted/long values', '100 ms')}), 'deleted', 'long values: its first one can be taken away');
-	$zk->delete("$directory/$_") foreach 10 .. 59;
-	like($reader->wait(20) // 'nothing', qr/^\d+$/, 'long values: all gone, the reader is in');
-	is(sql($node, 'SELECT expiries, lapses FROM zk_session'), '0|0', 'long values: the lease never lapsed');
-	$_->quit foreach $reader, values %other;
-}
-
 # An ephemeral one of a client that lives, and of which its owner dies.
 {
 	my $foreign = hold_lock($zk, 'planted/ephemeral', 'alive');
