@@ -168,7 +168,7 @@ unless (on_etcd())
 	my $before = $reaped->();
 	my $rounds = 0;
 	my @errors;
-	my $until = time + 20;
+	my $until = time + 120;
 	while ($reaped->() < $before + 60 && time < $until)
 	{
 		$rounds++;

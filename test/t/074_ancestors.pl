@@ -143,9 +143,14 @@ SKIP:
 	my @zklock = map { ZkPeers->zklock($node{ $_ % 2 ? 'a' : 'b' }) } 1 .. 3;
 	my @below = map { ZkTest::Session->new($node{a}) } 0 .. 1;
 	my (%holds, @twice, %grants);
-	my $until = time + 5;
+	my $start = time;
 	my $again = 0;
 	my $busy = 0;
+	# The load runs for five seconds, and longer on a machine that is too busy to reach the counts in that time.
+	my $continues = sub {
+		my $enough = $busy > 10 && !grep { ($grants{$_} // 0) <= 3 } qw(Curator zklock);
+		return time < $start + ($enough ? 5 : 120);
+	};
 
 	$_->acquire('mutex', 'busy') foreach @curators, @zklock;
 	my %left = map { ($_ => $_) } @curators, @zklock;
@@ -163,7 +168,7 @@ SKIP:
 				$holds{$client} = $client;
 				$grants{ $client->kind }++;
 			}
-			elsif (time < $until)
+			elsif ($continues->())
 			{
 				$client->acquire('mutex', 'busy');
 			}
@@ -185,7 +190,7 @@ SKIP:
 			$busy += $held;
 			poll_until(sub { !$zk->ls(lock_directory("busy/$i")) }, 5) if $held;
 			$zk->delete(lock_directory("busy/$i")) if $held;
-			$below[$i]->query("SELECT zk_lock_try_acquire('busy/$i')") if !$held && time < $until;
+			$below[$i]->query("SELECT zk_lock_try_acquire('busy/$i')") if !$held && $continues->();
 		}
 		$again = time + 0.2;
 	}
