@@ -27,6 +27,7 @@ use warnings;
 use Carp;
 use Exporter 'import';
 use File::Find qw(find);
+use IPC::Run ();
 use Time::HiRes qw(time sleep);
 
 use PostgreSQL::Test::Cluster;
@@ -35,7 +36,7 @@ use EtcdCluster;
 use ZkEnsemble;
 use ZkProcess qw(process_state);
 
-our @EXPORT = qw(coordinator on_etcd zookeeper_only etcd_only $coordinator zk_server wait_for_lease wait_for_full_lease worker_of postmaster_of processes_of shut_out move_to poll_until
+our @EXPORT = qw(coordinator on_etcd zookeeper_only etcd_only $coordinator zk_server wait_for_lease wait_for_full_lease worker_of debug_worker postmaster_of processes_of shut_out move_to poll_until
   files_below shared_library instrumented begin_load end_load zk_pair_without_standby
   contenders queue in_mode hold_lock session_of expire_session heartbeats lock_directory lose wait_for_loss nodes_become nodes_left members
   sql rows log_since timed_query waits_behind_others process_state ROOT);
@@ -146,6 +147,18 @@ sub worker_of
 {
 	my ($node) = @_;
 	return $node->safe_psql('postgres', q{SELECT pid FROM pg_stat_activity WHERE backend_type = 'zklock worker'});
+}
+
+# debug_worker($node, @commands): run gdb commands in the server's worker, and return gdb's output.
+# The worker is stopped while gdb is attached, which can cost it the session. So gdb reads the server's
+# symbols before it attaches, and afterwards only those of zklock's libraries.
+sub debug_worker
+{
+	my ($node, @commands) = @_;
+	my $worker = worker_of($node);
+	my @script = ('set auto-solib-add off', "file /proc/$worker/exe", "attach $worker", 'sharedlibrary /zklock[^/]*$', @commands);
+	IPC::Run::run([ qw(gdb -nx -batch), map { ('-ex', $_) } @script ], '<', '/dev/null', '>&', \my $output);
+	return $output;
 }
 
 sub postmaster_of

@@ -29,8 +29,7 @@ sub pass_hours
 {
 	my ($hours) = @_;
 	my $us = $hours * 3600 * 1_000_000;
-	my $worker = worker_of($node);
-	my $said = qx(gdb -nx -batch -p $worker -ex "set variable zkl_worker.coordinator->history_since -= $us" -ex "print zkl_worker.coordinator->history_revision" 2>&1);
+	my $said = debug_worker($node, "set variable zkl_worker.coordinator->history_since -= $us", 'print zkl_worker.coordinator->history_revision');
 	return $said =~ /^\$1 = (\d+)/m ? $1 : die $said;
 }
 
