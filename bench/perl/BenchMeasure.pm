@@ -70,11 +70,11 @@ sub take_turns
 sub start_ensemble
 {
 	my ($kind, $nodes, $name, $megabytes) = @_;
-	my @common = (nodes => $nodes, name => $name);
+	my @common = (nodes => $nodes, name => $name, fsync => 1);
 	progress("starting $kind, nodes: $nodes");
-	return EtcdCluster->new(@common, fsync => 1, quota => ($megabytes // 0) * 2**20, args => ['--enable-pprof'])->start if $kind eq 'etcd';
+	return EtcdCluster->new(@common, quota => ($megabytes // 0) * 2**20, args => ['--enable-pprof'])->start if $kind eq 'etcd';
 	return ZkEnsemble->new(@common,
-		java => [ '-Xmx' . ($megabytes // 512) . 'm', '-XX:TieredStopAtLevel=4', '-Dzookeeper.forceSync=yes', '-Dzookeeper.preAllocSize=65536' ])->start;
+		java => [ '-Xmx' . ($megabytes // 512) . 'm', '-XX:TieredStopAtLevel=4', '-Dzookeeper.preAllocSize=65536' ])->start;
 }
 
 # ensemble($kind, $nodes): such a one, the same for all who ask. ZooKeeper is used for a while, or the

@@ -301,8 +301,8 @@ zkl_clean_up() {
 	rm -rf "$work" ${memory:+"$memory"}
 }
 
-# A directory in memory, where there is plenty of it: etcd 3.4 cannot be told not to wait for its
-# disk, which may take a second while others write.
+# A directory in memory for the coordinators' data, where there is plenty of memory. A write to the
+# disk can take a second while other tests write.
 zkl_directory_in_memory() {
 	local free
 	free=$(df --output=avail /dev/shm 2>/dev/null | tail -n 1)

@@ -44,7 +44,6 @@ The options of ZkCluster, and
 
 	heartbeat, election	in milliseconds (default: etcd's, 100 and 1000)
 	quota		bytes of the database (default: etcd's)
-	fsync		1: members wait for their disks, where etcd can be told not to (3.5); freeze_disk() needs it
 	args		further flags of etcd: [ ... ]
 	args_of		likewise, of one node: { 3 => [ ... ] }
 	tls			1: clients use TLS (etcds://); 'client': and must show a certificate. The files are
@@ -73,7 +72,6 @@ sub _defaults
 		heartbeat => 100,
 		election => 1000,
 		quota => 0,
-		fsync => 0,
 		args => [],
 		args_of => {},
 		tls => 0);
@@ -143,14 +141,6 @@ sub _command
 }
 
 sub _skips_fsync { my ($self) = @_; return !$self->{fsync} && version() !~ /^3\.[0-4]\./; }
-
-# An older one waits for its disk: a busy one would make it late.
-sub _place
-{
-	my ($self) = @_;
-	return (DIR => $ENV{ZKLOCK_MEMORY}) if $ENV{ZKLOCK_MEMORY} && !$self->{fsync} && !$self->_skips_fsync;
-	return $self->SUPER::_place;
-}
 
 # A member without its data is another member: the others must be told, unless there are none.
 sub start_node

@@ -59,6 +59,7 @@ my $blocks = 0;    # port blocks handed out by this process
 				no use for it
 	proxy		1: clients go through a proxy per node (see proxy())
 	quorum_proxy	1: so do the links between servers (see isolate())
+	fsync		1: the nodes keep their data on disk and wait for it; etcd's freeze_disk() needs this
 	log_dir		where server logs go (default: the temporary directory, and so
 				away with it; $ENV{TESTLOGDIR} when that is set)
 	name		distinguishes the logs of several clusters (default zk, or etcd)
@@ -76,6 +77,7 @@ sub new
 		tick => 2000,
 		proxy => 0,
 		quorum_proxy => 0,
+		fsync => 0,
 		log_dir => $ENV{TESTLOGDIR},
 		$class->_defaults);
 	foreach my $option (keys %opt)
@@ -100,8 +102,13 @@ sub new
 	return $self;
 }
 
-# Where the directory is.
-sub _place { return (TMPDIR => 1); }
+# The directory is in memory unless the nodes are meant to wait for their disks. Even without fsync, a
+# write can block for a second while other tests use the disk, and a try function then raises ZK003.
+sub _place
+{
+	my ($self) = @_;
+	return $ENV{ZKLOCK_MEMORY} && !$self->{fsync} ? (DIR => $ENV{ZKLOCK_MEMORY}) : (TMPDIR => 1);
+}
 
 sub all { my ($self) = @_; return 1 .. $self->{nodes}; }
 

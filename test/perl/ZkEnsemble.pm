@@ -25,11 +25,10 @@ use ZkProcess;
 
 use parent qw(ZkCluster ZkCli);
 
-# The flags make a JVM start in half a second and fit in 64 MB. forceSync=no leaves
-# data in the page cache, which outlives a killed process, if not a machine.
+# The flags make a JVM start in half a second and fit in 64 MB.
 my @java_flags = qw(
   -Xms32m -Xmx64m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:-UsePerfData
-  -Dzookeeper.forceSync=no -Dzookeeper.preAllocSize=1024
+  -Dzookeeper.preAllocSize=1024
   -Dorg.slf4j.simpleLogger.showDateTime=true
   -Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS);
 # Without slf4j-simple the servers log nothing at all.
@@ -69,7 +68,9 @@ sub class_path { return $class_path; }
 sub _command
 {
 	my ($self, $node) = @_;
-	return ('java', @java_flags, @{ $self->{java} }, '-cp', $class_path,
+	# Without fsync, data stays in the page cache, which outlives a killed process.
+	my $sync = '-Dzookeeper.forceSync=' . ($self->{fsync} ? 'yes' : 'no');
+	return ('java', @java_flags, $sync, @{ $self->{java} }, '-cp', $class_path,
 		'org.apache.zookeeper.server.quorum.QuorumPeerMain', "$self->{dir}/$node/zoo.cfg");
 }
 
