@@ -59,8 +59,8 @@ libs_run = $(libpq)
 EXTENSION = zklock
 # The control file is the only place that holds the version.
 EXTVERSION := $(shell sed -n "s/^default_version *= *'\(.*\)'/\1/p" $(dir $(firstword $(MAKEFILE_LIST)))zklock.control)
-# The install script of 1.0 stays, for scripts that say CREATE EXTENSION zklock VERSION '1.0'.
-DATA = sql/zklock--1.0.sql $(patsubst $(srcdir)/%,%,$(wildcard $(srcdir)/sql/zklock--*--*.sql))
+# The released install scripts stay, for scripts that say CREATE EXTENSION zklock VERSION '1.0'.
+DATA = sql/zklock--1.0.sql sql/zklock--1.1.sql $(patsubst $(srcdir)/%,%,$(wildcard $(srcdir)/sql/zklock--*--*.sql))
 DATA_built = sql/zklock--$(EXTVERSION).sql
 PGFILEDESC = "zklock - distributed locks on ZooKeeper or etcd"
 

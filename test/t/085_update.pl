@@ -229,7 +229,7 @@ $node = $installation->node('ledger');
 $node->start;
 foreach my $release (@ZkRelease::RELEASES)
 {
-	sql($node, "CREATE DATABASE $release");
+	sql($node, qq{CREATE DATABASE "$release"});
 	$installation->create_extension($node, $release, $release);
 	sql($node, q{SELECT zk_fence_reset('r', 5); SELECT zk_fence_check('r', 7)}, $release);
 	foreach my $step ('SELECT', 'ALTER EXTENSION zklock UPDATE')

@@ -18,7 +18,7 @@ my $zk = coordinator(tick => 500)->start;
 my $node = $installation->node('a');
 $node->append_conf('postgresql.conf', "shared_preload_libraries = 'zklock'\nzklock.hosts = '@{[ $zk->hosts ]}'");
 $node->start;
-sql($node, "CREATE DATABASE $_") foreach 'pinned', @ZkRelease::RELEASES;
+sql($node, qq{CREATE DATABASE "$_"}) foreach 'pinned', @ZkRelease::RELEASES;
 sql($node, 'CREATE EXTENSION zklock');
 is(sql($node, q{CREATE EXTENSION zklock VERSION '1.0'; SELECT extversion FROM pg_extension WHERE extname = 'zklock'}, 'pinned'),
 	'1.0', 'a script that names the version 1.0 can create it');
