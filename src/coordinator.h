@@ -62,6 +62,7 @@
 #include "common/hosts.h"
 #include "common/lockname.h"
 #include "common/nodedata.h"
+#include "common/trouble.h"
 
 typedef struct ZklCoordinator ZklCoordinator;
 
@@ -386,7 +387,9 @@ typedef enum ZklEventKind
 	ZKL_EVENT_GONE,				/* nothing of the slot is left */
 	ZKL_EVENT_ANSWERED,			/* "question", "slot" = its place, "answer",
 								 * which the worker frees */
-	ZKL_EVENT_TROUBLE,			/* what keeps us from a lease: "text" */
+	ZKL_EVENT_TROUBLE,			/* the entry of "cause" is now "text"; ""
+								 * clears it. It lasts for "timeout", unless
+								 * that is 0 */
 	ZKL_EVENT_CANNOT_GO_ON		/* not in this process: "text" says why */
 } ZklEventKind;
 
@@ -406,6 +409,7 @@ typedef struct ZklEvent
 	bool		waited;
 	bool		foreign;
 	ZklRefusal	refusal;
+	ZklTrouble	cause;
 	ZklQuestionKind question;
 	ZklAnswer  *answer;
 	char		text[ZKL_TROUBLE_SIZE];
@@ -577,7 +581,7 @@ typedef struct ZklCoordinatorOps
  * with the same sizes, in case that the number was forgotten.
  * ------------------------------------------------------------------------
  */
-#define ZKL_LIBRARY_NUMBER	6
+#define ZKL_LIBRARY_NUMBER	7
 #define ZKL_LIBRARY_SIZES \
 	{ \
 		sizeof(ZklCoordinatorOps), sizeof(ZklTarget), sizeof(ZklHost), sizeof(ZklWant), \

@@ -78,7 +78,7 @@ wait_a_little(ZklTime until, int ms)
 static void
 raise_no_answer(const ZklQuestion *question, int timeout)
 {
-	char		trouble[ZKL_TROUBLE_SIZE];
+	const char *trouble = zkl_trouble_text();
 
 	ereport(ERROR,
 			(errcode(ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
@@ -86,7 +86,7 @@ raise_no_answer(const ZklQuestion *question, int timeout)
 					question->kind == ZKL_QUESTION_LIST_LOCKS ? "its locks" :
 					question->kind == ZKL_QUESTION_LIST_JOBS ? "its jobs" :
 					zkl_lock_label(question->name), timeout),
-			 zkl_trouble_read(trouble) ? errdetail("%s", zkl_text_for_message(trouble)) : 0,
+			 trouble != NULL ? errdetail("%s", zkl_text_for_message(trouble)) : 0,
 			 errhint("Check the %s servers and zklock.hosts, and see the server log for the messages of the zklock worker.",
 					 zkl_coordinator_name())));
 }

@@ -39,16 +39,13 @@ set_token(Etcd *etcd, const char *token)
 static void
 login_failed(Etcd *etcd, const Answer *answer, ZklTime now)
 {
-	char		text[ZKL_TROUBLE_SIZE];
-
 	if (strstr(answer->text, "authentication failed") == NULL)
 	{
 		snprintf(etcd->leaving, sizeof(etcd->leaving), "could not log in: %.150s", answer->text);
 		return;
 	}
-	snprintf(text, sizeof(text), "etcd refuses the user in zklock.credentials_file: %.130s", answer->text);
-	etcd_trouble(etcd, text);
-	snprintf(etcd->leaving, sizeof(etcd->leaving), "%.190s", text);
+	snprintf(etcd->leaving, sizeof(etcd->leaving), "etcd refuses the user in zklock.credentials_file: %.130s", answer->text);
+	etcd->leaving_cause = ZKL_TROUBLE_LOGIN;
 	etcd->retry_at = now + RETRY_PERIOD;
 }
 
@@ -73,6 +70,7 @@ on_login(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 	 * is disabled.
 	 */
 	set_token(etcd, response != NULL ? response->token : NULL);
+	etcd_trouble(etcd, ZKL_TROUBLE_LOGIN, "");
 	etcd->logins++;
 	etcd->login_answered = now;
 	etcd_logged_in(etcd, now);
@@ -95,9 +93,10 @@ etcd_login(Etcd *etcd, ZklTime now)
 	if (wrong != NULL)
 	{
 		snprintf(etcd->leaving, sizeof(etcd->leaving), "zklock.credentials_file %s", wrong);
-		etcd_trouble(etcd, etcd->leaving);
+		etcd->leaving_cause = ZKL_TROUBLE_CREDENTIALS_FILE;
 		return;
 	}
+	etcd_trouble(etcd, ZKL_TROUBLE_CREDENTIALS_FILE, "");
 	request.password = strchr(line, ':') + 1;
 	*strchr(line, ':') = '\0';
 	request.name = line;

@@ -117,11 +117,22 @@ next(Etcd *etcd, ZklEvent *event)
 	return false;
 }
 
+/* Set the entry of a cause in zk_session.trouble; "" clears it. */
 void
-etcd_trouble(Etcd *etcd, const char *text)
+etcd_trouble(Etcd *etcd, ZklTrouble cause, const char *text)
 {
-	etcd->link_troubled = false;
-	snprintf(etcd_event(etcd, ZKL_EVENT_TROUBLE)->text, ZKL_TROUBLE_SIZE, "%s", text);
+	etcd_trouble_for(etcd, cause, text, 0);
+}
+
+/* The same for a cause whose end is not observed: the entry ends unless it is set again in time. */
+void
+etcd_trouble_for(Etcd *etcd, ZklTrouble cause, const char *text, ZklTime duration)
+{
+	ZklEvent   *event = etcd_event(etcd, ZKL_EVENT_TROUBLE);
+
+	event->cause = cause;
+	event->timeout = duration;
+	snprintf(event->text, sizeof(event->text), "%s", text);
 }
 
 /* A line for the server's log; "detail" may be NULL. */
@@ -187,6 +198,7 @@ attach(const ZklTarget *target, ZklTime now, bool *goes_on)
 	if (etcd_epoll() < 0)
 		etcd_fail(etcd, "could not create an epoll descriptor");
 	etcd->survivor = target->survivor;
+	etcd->leaving_cause = ZKL_TROUBLE_CONNECTION;
 	etcd->batch_max = BATCH_MAX;
 	etcd->quota = DEFAULT_QUOTA;
 	/* not all servers begin with the same member */

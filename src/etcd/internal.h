@@ -338,6 +338,7 @@ struct ZklCoordinator
 	char		leaving[ZKL_ETCD_TEXT_SIZE];	/* why the member is left in
 												 * the next run(); "" = it is
 												 * not */
+	ZklTrouble	leaving_cause;	/* its entry in zk_session.trouble */
 	ZklTime		leaving_since;	/* LINK_LEAVING */
 	ZklEtcdChannel *channel;	/* NULL if LINK_NONE */
 	ZklEtcdChannel *watch_channel;
@@ -353,7 +354,6 @@ struct ZklCoordinator
 	uint32_t	connection;		/* number of the latest one */
 	bool		only_address;	/* zklock.hosts stands for no other address */
 	bool		served;			/* the cluster has answered on this connection */
-	bool		link_troubled;	/* the latest trouble is a failed connection */
 	ZklCauses	causes;			/* of this outage, in the log */
 
 	/* auth.c */
@@ -372,7 +372,6 @@ struct ZklCoordinator
 								 * or no answer yet */
 	char		conflict[ZKL_TROUBLE_SIZE]; /* why no cluster is used; "" = no
 											 * conflict */
-	ZklTime		conflict_at;	/* when it was last seen */
 	ZklCauses	survey_causes;
 
 	/* watch_stream.c */
@@ -415,9 +414,6 @@ struct ZklCoordinator
 	ZklTime		next_status;
 	uint32_t	status_connection;	/* the latest one that was asked on */
 	bool		full;			/* there is an alarm: NOSPACE */
-	bool		troubled;		/* something was refused since the latest
-								 * status, or it had an alarm ... */
-	bool		troubled_before;	/* ... or between that and the one before */
 	char		version[ZKL_VERSION_SIZE];	/* that was logged */
 	int64_t		quota;			/* of the database: what members from 3.6 on
 								 * say, else etcd's default */
@@ -509,7 +505,8 @@ etcd_was_refused(const Answer *answer)
 /* cluster.c */
 extern ZklEvent *etcd_event(Etcd *etcd, ZklEventKind kind);
 extern ZklEvent *etcd_slot_event(Etcd *etcd, ZklEventKind kind, int slot);
-extern void etcd_trouble(Etcd *etcd, const char *text);
+extern void etcd_trouble(Etcd *etcd, ZklTrouble cause, const char *text);
+extern void etcd_trouble_for(Etcd *etcd, ZklTrouble cause, const char *text, ZklTime duration);
 extern void etcd_log(Etcd *etcd, const char *detail, const char *format, ...)
 			__attribute__((format(printf, 3, 4)));
 extern void *etcd_alloc(Etcd *etcd, size_t size);

@@ -37,6 +37,9 @@
 #define ATTEMPT_PERIOD	ZKL_MS(50)
 #define ROUND_PERIOD	ZKL_MS(500)
 
+/* zk_session.trouble shows a refusal for this long. */
+#define REFUSAL_SHOWN	ZKL_MS(20000)
+
 #define GOODBYE			"the member is closing its connections"
 #define NO_QUORUM		"etcd may have lost its quorum"
 
@@ -236,6 +239,7 @@ lose_member(Etcd *etcd, const char *why, ZklTime now)
 {
 	bool		was_connected = etcd->link == LINK_CONNECTED || etcd->link == LINK_LEAVING;
 	bool		had_served = etcd->served;
+	ZklTrouble	cause = etcd->leaving_cause;
 	char		text[ZKL_TROUBLE_SIZE];
 
 	snprintf(text, sizeof(text), "%.60s: %.180s", etcd->server, why);
@@ -249,9 +253,11 @@ lose_member(Etcd *etcd, const char *why, ZklTime now)
 	etcd->link = LINK_NONE;
 	answer_unsent(etcd, why, now);
 	etcd->leaving[0] = '\0';
+	etcd->leaving_cause = ZKL_TROUBLE_CONNECTION;
 	assert(etcd->in_flight == 0);
 	etcd_watch_stream_close(etcd);
 	etcd->watch_failures = 0;
+	etcd_trouble(etcd, ZKL_TROUBLE_WATCHES, "");
 	forget_resolution(etcd);
 	etcd->failing_since = 0;
 	etcd->authenticating = false;
@@ -264,14 +270,14 @@ lose_member(Etcd *etcd, const char *why, ZklTime now)
 		etcd_questions_disconnected(etcd);
 		etcd_session_disconnected(etcd, now);
 	}
-	/* one that is lost while the lease lasts is nobody's trouble yet */
-	if (!had_served || etcd->lease.deadline <= now)
+	if (cause != ZKL_TROUBLE_CONNECTION)
 	{
-		/* a conflict stays the reason while single members fail */
-		etcd_trouble(etcd, etcd->conflict[0] != '\0' && now - etcd->conflict_at < etcd->lease.timeout ?
-					 etcd->conflict : text);
-		etcd->troubled = etcd->link_troubled = true;
+		etcd_trouble(etcd, ZKL_TROUBLE_CONNECTION, "");
+		etcd_trouble(etcd, cause, text);
 	}
+	/* one that is lost while the lease lasts is nobody's trouble yet */
+	else if (!had_served || etcd->lease.deadline <= now)
+		etcd_trouble(etcd, ZKL_TROUBLE_CONNECTION, text);
 
 	etcd->member = (etcd->member + 1) % zkl_hosts_members(etcd->hosts);
 	etcd->attempts++;
@@ -567,19 +573,30 @@ void
 etcd_say_refused(Etcd *etcd, const Answer *what)
 {
 	char		text[ZKL_TROUBLE_SIZE];
+	ZklTrouble	cause = ZKL_TROUBLE_REFUSED;
 
 	if (what->code == ZKL_ETCD_CODE_NONE || zkl_etcd_wrong_member(what->code, what->text))
 		return;
-	etcd->troubled = true;
 	if (zkl_etcd_wants_token(what->code, what->text) && etcd->target.credentials_file[0] == '\0')
+	{
+		cause = ZKL_TROUBLE_LOGIN;
 		snprintf(text, sizeof(text), "etcd requires a user name and password: set zklock.credentials_file");
+	}
 	else if (what->outcome == ZKL_ETCD_NOSPACE)
+	{
+		cause = ZKL_TROUBLE_FULL;
 		snprintf(text, sizeof(text), "etcd's database is full (NOSPACE): compact it, defragment it, and disarm the alarm");
+	}
 	else if (what->code == ZKL_ETCD_CODE_DENIED)
+	{
+		cause = ZKL_TROUBLE_PERMISSION;
 		snprintf(text, sizeof(text), "etcd does not permit writing below zklock.root: %.150s", what->text);
+	}
 	else
 		snprintf(text, sizeof(text), "etcd: %.200s", what->text);
-	etcd_trouble(etcd, text);
+	if (etcd->served)
+		etcd_trouble(etcd, ZKL_TROUBLE_CONNECTION, "");
+	etcd_trouble_for(etcd, cause, text, REFUSAL_SHOWN);
 }
 
 /* ------------------------------------------------------------------------

@@ -179,7 +179,7 @@ session_over(Etcd *etcd)
 
 		event->session = etcd->session;
 		snprintf(event->text, sizeof(event->text), "%s", why);
-		etcd_trouble(etcd, why);
+		etcd_trouble(etcd, ZKL_TROUBLE_SESSION_ENDED, why);
 		etcd_contenders_session_over(etcd);
 		etcd_survey_want(etcd, SURVEY_ANEW);
 	}
@@ -216,8 +216,8 @@ report_recovery(Etcd *etcd, unsigned int news)
 		return;
 	etcd->resumed = false;
 	etcd->causes.n = 0;
-	if (etcd->link_troubled)
-		etcd_trouble(etcd, "");
+	etcd_trouble(etcd, ZKL_TROUBLE_CONNECTION, "");
+	etcd_trouble(etcd, ZKL_TROUBLE_MEMBER, "");
 	if ((news & ZKL_ETCD_NEWS_BEGAN) == 0)
 		etcd_log(etcd, NULL, "zklock: connected again, etcd session 0x%" PRIx64 " is kept", etcd->session);
 }

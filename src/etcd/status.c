@@ -73,9 +73,7 @@ check_keys(Etcd *etcd, ZklTime now)
 	if (!etcd->role_limited)
 		return;
 	snprintf(text, sizeof(text), "zklock: %d locks and waits may be too many to keep through a change of etcd's leader", keys);
-	if (!etcd->troubled)
-		etcd_trouble(etcd, text + strlen("zklock: "));
-	etcd->troubled = true;
+	etcd_trouble_for(etcd, ZKL_TROUBLE_KEYS, text + strlen("zklock: "), STATUS_PERIOD);
 	if (etcd->keys_logged)
 		return;
 	etcd->keys_logged = true;
@@ -117,14 +115,16 @@ log_version(Etcd *etcd, const char *version)
 	etcd->target.host->log(ZKL_LOG_LOG, message, NULL, zkl_etcd_version_hint(version));
 }
 
-/* What was refused is no trouble any more when nothing was from one status to the next. */
+/* Show in zk_session.trouble whether the database is full. */
 static void
-end_trouble(Etcd *etcd)
+report_full(Etcd *etcd)
 {
-	if (etcd->troubled_before && !etcd->troubled)
-		etcd_trouble(etcd, "");
-	etcd->troubled_before = etcd->troubled;
-	etcd->troubled = false;
+	static const Answer full = {.outcome = ZKL_ETCD_NOSPACE, .code = ZKL_ETCD_CODE_EXHAUSTED, .text = ""};
+
+	if (etcd->full)
+		etcd_say_refused(etcd, &full);
+	else
+		etcd_trouble(etcd, ZKL_TROUBLE_FULL, "");
 }
 
 /* Was the history compacted beyond the revision that was the newest two hours ago? */
@@ -174,6 +174,8 @@ look_at_size(Etcd *etcd, const Zklock__Etcd__StatusResponse * status)
 
 	if (status->dbsizequota > 0)
 		etcd->quota = status->dbsizequota;
+	if (status->dbsize < etcd->quota / 4 * 3 || etcd->full)
+		etcd_trouble(etcd, ZKL_TROUBLE_SIZE, "");
 	if (status->dbsize < etcd->quota / 4 * 3)
 		return;
 	snprintf(text, sizeof(text), "etcd's database uses %lld MB of %lld MB%s", (long long) (status->dbsize >> 20),
@@ -181,9 +183,8 @@ look_at_size(Etcd *etcd, const Zklock__Etcd__StatusResponse * status)
 	/* of a database that is full more is said */
 	if (!etcd->full)
 	{
-		etcd->troubled = true;
 		snprintf(message, sizeof(message), "%s: compact and defragment it", text);
-		etcd_trouble(etcd, message);
+		etcd_trouble(etcd, ZKL_TROUBLE_SIZE, message);
 	}
 	if (etcd->size_logged == etcd->connection)
 		return;
@@ -203,8 +204,10 @@ on_status_denied(Etcd *etcd, ZklTime now)
 							   "Monitor the size of the database by other means, or install etcd 3.5.32, 3.6.12 or later.");
 	etcd->status_denied = true;
 	etcd->version[0] = '\0';
-	etcd->troubled |= etcd->full;
-	end_trouble(etcd);
+	etcd_trouble(etcd, ZKL_TROUBLE_SIZE, "");
+	etcd_trouble(etcd, ZKL_TROUBLE_MEMBER, "");
+	if (etcd->full)
+		report_full(etcd);
 	if (etcd->began)
 		look_at_history(etcd, etcd->lease.revision, now);
 }
@@ -212,9 +215,8 @@ on_status_denied(Etcd *etcd, ZklTime now)
 static void
 on_status(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 {
-	static const Answer full = {.outcome = ZKL_ETCD_NOSPACE, .code = ZKL_ETCD_CODE_EXHAUSTED, .text = ""};
 	Zklock__Etcd__StatusResponse *status;
-	char		text[ZKL_TROUBLE_SIZE];
+	char		text[ZKL_TROUBLE_SIZE] = "";
 	int64_t		revision;
 
 	(void) call;
@@ -233,19 +235,13 @@ on_status(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 	{
 		zkl_etcd_percent_decode(status->errors[i]);
 		if (strstr(status->errors[i], "NOSPACE") != NULL)
-		{
 			etcd->full = true;
-			etcd_say_refused(etcd, &full);
-		}
 		else
-		{
-			etcd->troubled = true;
 			snprintf(text, sizeof(text), "%.60s: %.150s", etcd->server, status->errors[i]);
-			etcd_trouble(etcd, text);
-		}
 	}
+	etcd_trouble(etcd, ZKL_TROUBLE_MEMBER, text);
+	report_full(etcd);
 	look_at_size(etcd, status);
-	end_trouble(etcd);
 	/* the call that it may make empties the arena, and the status with it */
 	revision = status->header != NULL ? status->header->revision : 0;
 	look_at_history(etcd, revision, now);

@@ -243,6 +243,7 @@ decide(Etcd *etcd, ZklEtcdVote result, ZklTime now)
 	{
 		etcd->cluster = result.cluster;
 		etcd->conflict[0] = '\0';
+		etcd_trouble(etcd, ZKL_TROUBLE_CLUSTERS, "");
 		return;
 	}
 	etcd->survey_wanted = SURVEY_ANEW;
@@ -254,11 +255,10 @@ decide(Etcd *etcd, ZklEtcdVote result, ZklTime now)
 		return;
 	}
 	etcd->cluster = 0;
-	etcd->conflict_at = now;
 	(void) list_answers(etcd->survey, 0, answers, sizeof(answers));
 	snprintf(etcd->conflict, sizeof(etcd->conflict),
 			 "zklock.hosts names members of different etcd clusters, and none has a majority: %.170s", answers);
-	etcd_trouble(etcd, etcd->conflict);
+	etcd_trouble_for(etcd, ZKL_TROUBLE_CLUSTERS, etcd->conflict, etcd->lease.timeout + RETRY_PERIOD);
 	report(etcd, "zklock: no lock is granted, because zklock.hosts names members of different etcd clusters and none has a majority",
 		   answers, now);
 }
@@ -360,4 +360,5 @@ etcd_survey_skip(Etcd *etcd)
 	etcd_survey_want(etcd, SURVEY_ANEW);
 	etcd->cluster = 0;
 	etcd->conflict[0] = '\0';
+	etcd_trouble(etcd, ZKL_TROUBLE_CLUSTERS, "");
 }

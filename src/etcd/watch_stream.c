@@ -52,10 +52,7 @@ stream_failed(Etcd *etcd, const char *why, bool silent, ZklTime now)
 		etcd_log(etcd, "The worker opens another connection for them. Until that works, waiters check their locks four times per session timeout.",
 				 "zklock: %s", text);
 	if (repeated)
-	{
-		etcd->troubled = true;
-		etcd_trouble(etcd, text);
-	}
+		etcd_trouble(etcd, ZKL_TROUBLE_WATCHES, text);
 }
 
 static void

@@ -321,8 +321,11 @@ etcd_watches_message(Etcd *etcd, const uint8_t *bytes, size_t len)
 		on_refused(etcd, response->cancel_reason);
 		return;
 	}
-	if (response->created)
+	if (response->created && etcd->watch_failures > 0)
+	{
 		etcd->watch_failures = 0;
+		etcd_trouble(etcd, ZKL_TROUBLE_WATCHES, "");
+	}
 	watch = watch_of(etcd, response->watch_id, &i, &role);
 	if (watch == NULL)
 		return;

@@ -121,7 +121,8 @@ shmem_startup(void)
 		pg_atomic_init_u64(&zkl_shared->mark, 0);
 		pg_atomic_init_u64(&zkl_shared->mark_sent, 0);
 		pg_atomic_init_u32(&zkl_shared->mark_wanted, 0);
-		pg_atomic_init_u32(&zkl_shared->trouble.version, 0);
+		for (int i = 0; i < ZKL_TROUBLES; i++)
+			pg_atomic_init_u32(&zkl_shared->trouble[i].version, 0);
 		pg_atomic_init_u32(&zkl_shared->server.version, 0);
 		pg_atomic_init_u32(&zkl_shared->version.version, 0);
 		init_health(&zkl_shared->health);
@@ -327,16 +328,4 @@ zkl_coordinator_clock(TimestampTz *now)
 
 	*now = clock + zkl_now() - ZKL_EPOCHS_APART;
 	return clock != 0;
-}
-
-bool
-zkl_trouble_read(char buf[ZKL_TROUBLE_SIZE])
-{
-	return zkl_text_read(&zkl_shared->trouble, buf);
-}
-
-void
-zkl_trouble_write(const char *text)
-{
-	zkl_text_write(&zkl_shared->trouble, text);
 }

@@ -141,8 +141,7 @@ typedef struct ZklShared
 	pg_atomic_uint64 mark_sent;
 	pg_atomic_uint32 mark_wanted;
 
-	ZklText		trouble;		/* what keeps the worker from having a lease;
-								 * "" = nothing */
+	ZklText		trouble[ZKL_TROUBLES];	/* see common/trouble.h */
 	ZklText		server;			/* of the coordinator, that the worker is
 								 * connected to */
 	ZklText		version;		/* its own */
@@ -201,8 +200,10 @@ extern void zkl_text_write(ZklText *text, const char *to);
 /* What time is it by the coordinator's clock? False when it does not tell. */
 extern bool zkl_coordinator_clock(TimestampTz *now);
 
-/* Why there is no lease; false when no trouble is known. */
+/* trouble.c */
+extern char *zkl_trouble_text(void);
 extern bool zkl_trouble_read(char buf[ZKL_TROUBLE_SIZE]);
-extern void zkl_trouble_write(const char *text);
+extern void zkl_trouble_write(ZklTrouble cause, const char *text);
+extern void zkl_trouble_clear(uint32 causes);
 
 #endif							/* ZKL_SHMEM_H */

@@ -111,7 +111,7 @@ acknowledged(const ZklEvent *event, ZklTime now)
 							   (long) ((now - published) / 1000), zkl_worker.ops->name,
 							   zkl_worker.session)));
 		zkl_worker.lapse_logged = false;
-		zkl_trouble_write("");
+		zkl_trouble_clear(ZKL_TROUBLES_OF_OUTAGE);
 		/* an owner that was granted something meanwhile waits for this */
 		zkl_entries_wake_granted();
 	}
@@ -149,7 +149,7 @@ zkl_deadline_watch(ZklTime now)
 
 		snprintf(text, sizeof(text), "%s does not acknowledge heartbeats; it may have lost its quorum",
 				 zkl_worker.ops->name);
-		zkl_trouble_write(text);
+		zkl_trouble_write(ZKL_TROUBLE_HEARTBEATS, text);
 	}
 }
 

@@ -4,8 +4,8 @@
  *	  Name the mistake in the settings that keeps the worker from connecting.
  *
  * Until the worker has connected with the current zklock.hosts, it probes those addresses from
- * time to time (common/probe.h). A finding replaces the coordinator's own trouble, which is only
- * a symptom.
+ * time to time (common/probe.h). A finding hides the failed connection, which is only a symptom.
+ * The coordinator's entries for zk_session.trouble also pass through here.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -35,6 +35,9 @@ static bool probing;
 static ZklTime next_probe;
 static char finding[ZKL_TROUBLE_SIZE];	/* "" = none */
 
+/* When each entry of zk_session.trouble ends by itself; 0 = never. */
+static ZklTime expires_at[ZKL_TROUBLES];
+
 static bool
 credentials_have_blank(void)
 {
@@ -44,10 +47,7 @@ credentials_have_blank(void)
 static void
 drop_finding(void)
 {
-	char		trouble[ZKL_TROUBLE_SIZE];
-
-	if (finding[0] != '\0' && zkl_trouble_read(trouble) && strcmp(trouble, finding) == 0)
-		zkl_trouble_write("");
+	zkl_trouble_write(ZKL_TROUBLE_WRONG_SERVER, "");
 	finding[0] = '\0';
 }
 
@@ -66,6 +66,7 @@ zkl_diagnose_settings(ZklTime now)
 	has_connected = has_probed = probing = false;
 	next_probe = now + FIRST_PROBE_AFTER;
 	drop_finding();
+	zkl_trouble_clear(ZKL_TROUBLES_OF_OUTAGE);
 }
 
 static void
@@ -92,13 +93,13 @@ report_finding(ZklProbeResult result, const ZklHostPort *server)
 		snprintf(finding, sizeof(finding), "%s %s zklock.hosts and restart the server", what,
 				 result == ZKL_PROBE_ZOOKEEPER ? "remove the scheme from" :
 				 result == ZKL_PROBE_ETCD ? "put etcd:// at the start of" : "put etcds:// at the start of");
-	zkl_trouble_write(finding);
+	zkl_trouble_write(ZKL_TROUBLE_WRONG_SERVER, finding);
 	pfree(text);
 	pfree(what);
 }
 
-ZklTime
-zkl_diagnose_advance(bool connected, ZklTime now)
+static ZklTime
+advance_probe(bool connected, ZklTime now)
 {
 	ZklHostPort server;
 	ZklProbeResult result;
@@ -131,21 +132,44 @@ zkl_diagnose_advance(bool connected, ZklTime now)
 	return next_probe;
 }
 
-void
-zkl_diagnose_trouble(const char *text)
+/* Clear the entries whose duration is over. Returns the next expiry, or "until" if that is earlier. */
+static ZklTime
+expire_entries(ZklTime now, ZklTime until)
 {
+	for (int cause = 0; cause < ZKL_TROUBLES; cause++)
+	{
+		if (expires_at[cause] > now)
+			until = Min(until, expires_at[cause]);
+		else if (expires_at[cause] != 0)
+		{
+			expires_at[cause] = 0;
+			zkl_trouble_clear(ZKL_TROUBLE_BIT(cause));
+		}
+	}
+	return until;
+}
+
+ZklTime
+zkl_diagnose_advance(bool connected, ZklTime now)
+{
+	return expire_entries(now, advance_probe(connected, now));
+}
+
+void
+zkl_diagnose_trouble(const ZklEvent *event, ZklTime now)
+{
+	const char *text = event->text;
 	char		extended[ZKL_TROUBLE_SIZE];
 
 	if (text[0] != '\0' && !has_probed)
 		next_probe = 0;
-	if (finding[0] != '\0')
-		text = finding;
-	else if ((strstr(text, "authenticat") != NULL || strstr(text, "credentials") != NULL) &&
-			 credentials_have_blank())
+	if (text[0] != '\0' && (event->cause == ZKL_TROUBLE_LOGIN || event->cause == ZKL_TROUBLE_PERMISSION) &&
+		credentials_have_blank())
 	{
 		snprintf(extended, sizeof(extended),
 				 "%.160s; the user name or password in zklock.credentials_file begins or ends with a blank", text);
 		text = extended;
 	}
-	zkl_trouble_write(text);
+	expires_at[event->cause] = event->timeout != 0 ? now + event->timeout : 0;
+	zkl_trouble_write(event->cause, text);
 }

@@ -88,7 +88,7 @@ suggest_other_coordinator(ZklCoordinatorKind kind)
 	zkl_hosts_rewrite(zkl_hosts, to_etcd ? ZKL_SCHEME_ETCD : ZKL_SCHEME_ZOOKEEPER, false, hosts, sizeof(hosts));
 	text = psprintf("only zklock_%s is installed: install postgresql-%s-zklock-%s, or restart with zklock.hosts = '%s'",
 					names[other], PG_MAJORVERSION, names[kind], hosts);
-	zkl_trouble_write(text);
+	zkl_trouble_write(ZKL_TROUBLE_LIBRARY, text);
 	ereport(LOG, (errmsg("zklock: %s", text)));
 	pfree(text);
 	return true;
@@ -97,7 +97,6 @@ suggest_other_coordinator(ZklCoordinatorKind kind)
 const ZklCoordinatorOps *
 zkl_library_load(ZklCoordinatorKind kind, bool *for_good)
 {
-	static bool failed = false;
 	const char *name = names[kind];
 	char	   *path = psprintf("$libdir/zklock_%s", name);
 	ErrorData  *error;
@@ -107,14 +106,12 @@ zkl_library_load(ZklCoordinatorKind kind, bool *for_good)
 	*for_good = library != NULL;
 	if (library != NULL && fits(library))
 	{
-		if (failed)
-			zkl_trouble_write("");
+		zkl_trouble_write(ZKL_TROUBLE_LIBRARY, "");
 		return library->ops;
 	}
-	failed = true;
 	if (library != NULL)
 	{
-		zkl_trouble_write("zklock was upgraded since the server started: restart it");
+		zkl_trouble_write(ZKL_TROUBLE_LIBRARY, "zklock was upgraded since the server started: restart it");
 		ereport(LOG,
 				(errmsg("zklock: library \"zklock_%s\" does not match the version of zklock that the server has loaded", name),
 				 errhint("Restart the server to complete the upgrade of zklock.")));
@@ -125,7 +122,8 @@ zkl_library_load(ZklCoordinatorKind kind, bool *for_good)
 		FreeErrorData(error);
 		return NULL;
 	}
-	zkl_trouble_write(psprintf("library zklock_%s cannot be loaded: is the package postgresql-%s-zklock-%s installed?",
+	zkl_trouble_write(ZKL_TROUBLE_LIBRARY,
+					  psprintf("library zklock_%s cannot be loaded: is the package postgresql-%s-zklock-%s installed?",
 							   name, PG_MAJORVERSION, name));
 	ereport(LOG,
 			(errmsg("zklock: cannot connect to %s without the library \"zklock_%s\"", zkl_coordinator_name(), name),

@@ -249,7 +249,7 @@ drain_events(void)
 				zkl_deadline_event(&event);
 				break;
 			case ZKL_EVENT_TROUBLE:
-				zkl_diagnose_trouble(event.text);
+				zkl_diagnose_trouble(&event, zkl_now());
 				break;
 			case ZKL_EVENT_CANNOT_GO_ON:
 				strlcpy(cannot_go_on, event.text, sizeof(cannot_go_on));
@@ -395,6 +395,8 @@ initialise(void)
 	bool		session_goes_on;
 
 	on_shmem_exit(clear_worker, (Datum) 0);
+	/* This worker finds the causes again that still apply. */
+	zkl_trouble_clear(ZKL_TROUBLES_ALL);
 	pg_atomic_write_u32(&zkl_shared->worker_pid, MyProcPid);
 	pg_atomic_write_u32(&zkl_shared->worker_procno, MyProcNumber);
 	wait_event = WaitEventExtensionNew("ZklockWorkerMain");

@@ -66,7 +66,7 @@ explain_error(Zk *zk, const char *line)
 
 	if (sscanf(line, "Socket %63s zk retcode=%*d, errno=%d", server, &error) != 2)
 	{
-		zk_trouble(zk, line);
+		zk_trouble(zk, ZKL_TROUBLE_CONNECTION, line);
 		return;
 	}
 	switch (error)
@@ -83,7 +83,8 @@ explain_error(Zk *zk, const char *line)
 				 * The digest scheme admits any password, so credentials rule
 				 * it out.
 				 */
-				zk_no_connection(zk, zk->target.credentials_file[0] != '\0' ?
+				zk_trouble(zk, ZKL_TROUBLE_CONNECTION, "");
+				zk_no_connection(zk, ZKL_TROUBLE_LOGIN, zk->target.credentials_file[0] != '\0' ?
 								 "the servers require SASL or another scheme that zklock does not support; it supports only digest (see sessionRequireClientSASLAuth and enforce.auth.schemes)" :
 								 "the servers require every client to authenticate: set zklock.credentials_file if enforce.auth.schemes includes digest; zklock does not support SASL");
 				return;
@@ -101,7 +102,7 @@ explain_error(Zk *zk, const char *line)
 			break;
 	}
 	zk->kicked = false;
-	zk_trouble(zk, text);
+	zk_trouble(zk, ZKL_TROUBLE_CONNECTION, text);
 }
 
 /* Lines that the library logged. Errors tell what is wrong with the connection. */
@@ -281,17 +282,21 @@ next(Zk *zk, ZklEvent *event)
 	return false;
 }
 
+/* Set the entry of a cause in zk_session.trouble; "" clears it. */
 void
-zk_trouble(Zk *zk, const char *text)
+zk_trouble(Zk *zk, ZklTrouble cause, const char *text)
 {
-	snprintf(zk_event(zk, ZKL_EVENT_TROUBLE)->text, ZKL_TROUBLE_SIZE, "%s", text);
+	ZklEvent   *event = zk_event(zk, ZKL_EVENT_TROUBLE);
+
+	event->cause = cause;
+	snprintf(event->text, sizeof(event->text), "%s", text);
 }
 
 /* What comes again with each attempt: the log has it now and then. */
 void
-zk_no_connection(Zk *zk, const char *why)
+zk_no_connection(Zk *zk, ZklTrouble cause, const char *why)
 {
-	zk_trouble(zk, why);
+	zk_trouble(zk, cause, why);
 	if (zkl_complaint_is_due(&zk->complaint, why, zkl_now()))
 		zk_log(zk, NULL, "zklock: no connection to ZooKeeper: %s", why);
 }

@@ -358,8 +358,8 @@ zk_is_ready(const Zk *zk)
 /* ensemble.c */
 extern ZklEvent *zk_event(Zk *zk, ZklEventKind kind);
 extern ZklEvent *zk_slot_event(Zk *zk, ZklEventKind kind, int slot);
-extern void zk_trouble(Zk *zk, const char *text);
-extern void zk_no_connection(Zk *zk, const char *why);
+extern void zk_trouble(Zk *zk, ZklTrouble cause, const char *text);
+extern void zk_no_connection(Zk *zk, ZklTrouble cause, const char *why);
 extern void zk_log(Zk *zk, const char *detail, const char *format, ...) __attribute__((format(printf, 3, 4)));
 extern void zk_debug(Zk *zk, const char *format, ...) __attribute__((format(printf, 2, 3)));
 extern void *zk_alloc(Zk *zk, size_t size);

@@ -19,6 +19,8 @@
 
 #include "zookeeper/internal.h"
 
+#define NOT_ACCEPTED	"ZooKeeper does not accept the credentials in zklock.credentials_file."
+
 static void on_root(Zk *zk, ZklOp *op, ZklTime now);
 static void on_member(Zk *zk, ZklOp *op, ZklTime now);
 static void on_heartbeat(Zk *zk, ZklOp *op, ZklTime now);
@@ -252,9 +254,12 @@ read_credentials(Zk *zk, char line[ZKL_CREDENTIALS_SIZE], ZklTime now)
 		return true;
 	wrong = zkl_credentials_read(path, line);
 	if (wrong == NULL)
+	{
+		zk_trouble(zk, ZKL_TROUBLE_CREDENTIALS_FILE, "");
 		return true;
+	}
 	snprintf(text, sizeof(text), "zklock.credentials_file %s", wrong);
-	zk_trouble(zk, text);
+	zk_trouble(zk, ZKL_TROUBLE_CREDENTIALS_FILE, text);
 	if (zkl_complaint_is_due(&zk->complaint, text, now))
 		zk_log(zk, NULL, "zklock: zklock.credentials_file \"%s\" %s", path, wrong);
 	return false;
@@ -278,7 +283,7 @@ open_client(Zk *zk, ZklTime now)
 	if (zk->client == NULL)
 	{
 		zk_log(zk, NULL, "zklock: could not start the ZooKeeper client library: %m");
-		zk_trouble(zk, "the ZooKeeper client library could not be started");
+		zk_trouble(zk, ZKL_TROUBLE_CONNECTION, "the ZooKeeper client library could not be started");
 	}
 	else
 	{
@@ -342,7 +347,7 @@ zk_session_end(Zk *zk, const char *why, bool close)
 	if (zk->client != NULL)
 		zk->link = LINK_LEAVING;
 	use_chroot_of_hosts(zk);
-	zk_trouble(zk, why);
+	zk_trouble(zk, ZKL_TROUBLE_SESSION_ENDED, why);
 	zk->retry_at = zkl_now();
 }
 
@@ -472,7 +477,7 @@ report_recovery(Zk *zk)
 	zk->causes.n = 0;
 	zk_log(zk, NULL, "zklock: connected again, ZooKeeper session 0x%" PRIx64 " is kept",
 		   zk->session);
-	zk_trouble(zk, "");
+	zk_trouble(zk, ZKL_TROUBLE_CONNECTION, "");
 }
 
 /* The one that we had, over another connection. */
@@ -595,8 +600,10 @@ zk_session_event(Zk *zk, ZklClientEvent event, ZklTime now)
 				zk_session_end(zk, "ZooKeeper expired the session.", false);
 			break;
 		case ZKL_CLIENT_AUTH_FAILED:
-			zk_session_end(zk, "ZooKeeper does not accept the credentials in zklock.credentials_file.",
-						   false);
+			zk_session_end(zk, NOT_ACCEPTED, false);
+			zk_trouble(zk, ZKL_TROUBLE_SESSION_ENDED, "");
+			zk_trouble(zk, ZKL_TROUBLE_CONNECTION, "");
+			zk_trouble(zk, ZKL_TROUBLE_LOGIN, NOT_ACCEPTED);
 			zk->retry_at = now + REFUSED_PERIOD;
 			break;
 	}
@@ -662,17 +669,20 @@ look_up_hosts(Zk *zk, ZklTime now)
 		if (zk->link == LINK_NONE && !zk->slow_lookup && now - zk->last_lookup >= RETRY_PERIOD)
 		{
 			zk->slow_lookup = true;
-			zk_no_connection(zk, "could not resolve the names in zklock.hosts: no answer from the name servers yet");
+			zk_no_connection(zk, ZKL_TROUBLE_LOOKUP, "could not resolve the names in zklock.hosts: no answer from the name servers yet");
 		}
 		return;
 	}
 	zk->next_lookup = now + (zk->addresses == NULL ? RETRY_PERIOD : again);
 	if (addresses != NULL)
+	{
 		take_addresses(zk, addresses);
+		zk_trouble(zk, ZKL_TROUBLE_LOOKUP, "");
+	}
 	else
 	{
 		if (zk->link == LINK_NONE)
-			zk_no_connection(zk, error);
+			zk_no_connection(zk, ZKL_TROUBLE_LOOKUP, error);
 		zk_debug(zk, "zklock: %s", error);
 	}
 	zkl_resolve_free(zk->resolution);
@@ -851,6 +861,12 @@ note_write(Zk *zk, const ZklOp *op, ZklTime now)
 {
 	if (zk_is_lost_reply(op))
 		return;
+	/* the first one on this connection */
+	if (zk->handshakes != 0)
+	{
+		zk_trouble(zk, ZKL_TROUBLE_CONNECTION, "");
+		zk_trouble(zk, ZKL_TROUBLE_LOGIN, "");
+	}
 	zk->written_at = now;
 	zk->handshakes = 0;
 }
@@ -903,7 +919,10 @@ on_heartbeat(Zk *zk, ZklOp *op, ZklTime now)
 	if (op->rc == ZKL_RC_OK)
 	{
 		if (zk->refused_since != 0)
-			zk_trouble(zk, "");
+		{
+			zk_trouble(zk, ZKL_TROUBLE_PERMISSION, "");
+			zk_trouble(zk, ZKL_TROUBLE_REFUSED, "");
+		}
 		zk->refused_since = 0;
 		if (!note_acknowledged(zk, op, op->version, now))
 			return;
@@ -920,7 +939,7 @@ on_heartbeat(Zk *zk, ZklOp *op, ZklTime now)
 	else if (!zk_is_lost_reply(op))
 	{
 		if (op->rc == ZKL_RC_NOAUTH)
-			zk_trouble(zk, "ZooKeeper does not permit writing this server's member node: not authenticated");
+			zk_trouble(zk, ZKL_TROUBLE_PERMISSION, "ZooKeeper does not permit writing this server's member node: not authenticated");
 		note_refusal(zk, now);
 	}
 }
@@ -940,7 +959,9 @@ tell_refusal(Zk *zk, const char *what, int rc)
 	snprintf(text, sizeof(text), "ZooKeeper does not permit creating %s: %s%s", what, zkl_rc_text(rc),
 			 rc == ZKL_RC_INVALIDACL && zk->target.creator_only && zk->target.credentials_file[0] == '\0' ?
 			 "; zklock.acl = creator requires zklock.credentials_file" : "");
-	zk_trouble(zk, text);
+	/* a parent that was missing may exist now */
+	zk_trouble(zk, ZKL_TROUBLE_REFUSED, "");
+	zk_trouble(zk, rc == ZKL_RC_NOAUTH || rc == ZKL_RC_INVALIDACL ? ZKL_TROUBLE_PERMISSION : ZKL_TROUBLE_REFUSED, text);
 }
 
 static void
@@ -981,10 +1002,10 @@ on_root(Zk *zk, ZklOp *op, ZklTime now)
 
 		snprintf(text, sizeof(text), "a parent of zklock.root does not exist in ZooKeeper; zklock.hosts ends in the chroot \"%.120s\": create that node first",
 				 zk->chroot);
-		zk_trouble(zk, text);
+		zk_trouble(zk, ZKL_TROUBLE_REFUSED, text);
 	}
 	else if (op->rc == ZKL_RC_NONODE)
-		zk_trouble(zk, "a parent of zklock.root does not exist in ZooKeeper");
+		zk_trouble(zk, ZKL_TROUBLE_REFUSED, "a parent of zklock.root does not exist in ZooKeeper");
 	else if (op->rc != ZKL_RC_OK && op->rc != ZKL_RC_NODEEXISTS && is_refusal(zk, op))
 		tell_refusal(zk, "zklock.root", op->rc);
 }

@@ -160,10 +160,10 @@ zkl_require_valid_config(void)
 {
 }
 
-bool
-zkl_trouble_read(char buf[ZKL_TROUBLE_SIZE])
+char *
+zkl_trouble_text(void)
 {
-	return false;
+	return NULL;
 }
 
 void

@@ -142,7 +142,12 @@ zkl_quota_charge(Oid role, ZklTime now)
 }
 
 void
-zkl_trouble_write(const char *text)
+zkl_trouble_write(ZklTrouble cause, const char *text)
+{
+}
+
+void
+zkl_trouble_clear(uint32 causes)
 {
 }
 

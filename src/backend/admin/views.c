@@ -135,10 +135,10 @@ zkl_locks_view(PG_FUNCTION_ARGS)
 static const char *
 all_trouble(void)
 {
-	char		worker[ZKL_TROUBLE_SIZE];
+	const char *worker = zkl_trouble_text();
 	const char *config = zkl_config_trouble();
 
-	if (zkl_config_is_disabled() || !zkl_trouble_read(worker))
+	if (zkl_config_is_disabled() || worker == NULL)
 		return config;
 	return psprintf("%s%s%s", worker, config[0] != '\0' ? "; " : "", config);
 }

@@ -154,13 +154,13 @@ raise_not_all(Wait *wait)
 static char *
 describe_trouble(void)
 {
-	char		trouble[ZKL_TROUBLE_SIZE];
+	const char *trouble = zkl_trouble_text();
 
 	if (pg_atomic_read_u32(&zkl_shared->worker_pid) == 0)
 		return pstrdup("The zklock worker is not running.");
 	if (zkl_now() < zkl_word_deadline(pg_atomic_read_u64(&zkl_shared->lease)))
 		return pstrdup("The coordinator has not answered this request yet.");
-	if (zkl_trouble_read(trouble))
+	if (trouble != NULL)
 		return zkl_text_for_message(trouble);
 	return psprintf("There is no answer from zklock.hosts (\"%s\").", zkl_text_for_message(zkl_hosts));
 }

@@ -1,0 +1,68 @@
+/*-------------------------------------------------------------------------
+ *
+ * trouble.c
+ *	  The entries behind zk_session.trouble. The worker writes them, and backends read them.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "lib/stringinfo.h"
+
+#include "shared/shmem.h"
+
+/* An entry is left out while it is only the symptom of one of these causes. */
+static const uint32 symptom_of[ZKL_TROUBLES] = {
+	[ZKL_TROUBLE_CONNECTION] = ZKL_TROUBLE_BIT(ZKL_TROUBLE_WRONG_SERVER) | ZKL_TROUBLE_BIT(ZKL_TROUBLE_TLS_FILES),
+	[ZKL_TROUBLE_HEARTBEATS] = ZKL_TROUBLES_OF_REFUSAL | ZKL_TROUBLE_BIT(ZKL_TROUBLE_FULL) |
+	ZKL_TROUBLE_BIT(ZKL_TROUBLE_CLUSTERS) | ZKL_TROUBLE_BIT(ZKL_TROUBLE_CONNECTION)
+};
+
+/* Set the entry of a cause; "" clears it. */
+void
+zkl_trouble_write(ZklTrouble cause, const char *text)
+{
+	zkl_text_write(&zkl_shared->trouble[cause], text);
+}
+
+/* Clear the entries of a set of causes. */
+void
+zkl_trouble_clear(uint32 causes)
+{
+	for (int cause = 0; cause < ZKL_TROUBLES; cause++)
+		if ((causes & ZKL_TROUBLE_BIT(cause)) != 0)
+			zkl_text_write(&zkl_shared->trouble[cause], "");
+}
+
+/* Copy the first entry. Returns false if there is none. */
+bool
+zkl_trouble_read(char buf[ZKL_TROUBLE_SIZE])
+{
+	for (int cause = 0; cause < ZKL_TROUBLES; cause++)
+		if (zkl_text_read(&zkl_shared->trouble[cause], buf))
+			return true;
+	return false;
+}
+
+/* Returns all entries, separated by semicolons and palloc'd, or NULL if there is none. */
+char *
+zkl_trouble_text(void)
+{
+	StringInfoData all;
+	char		entry[ZKL_TROUBLE_SIZE];
+	uint32		found = 0;
+
+	initStringInfo(&all);
+	for (int cause = 0; cause < ZKL_TROUBLES; cause++)
+	{
+		if ((found & symptom_of[cause]) != 0 || !zkl_text_read(&zkl_shared->trouble[cause], entry))
+			continue;
+		if (found != 0 && all.data[all.len - 1] == '.')
+			all.len--;
+		appendStringInfo(&all, "%s%s", found != 0 ? "; " : "", entry);
+		found |= ZKL_TROUBLE_BIT(cause);
+	}
+	return found != 0 ? all.data : NULL;
+}
