@@ -35,6 +35,13 @@ zkl_installed() {
 	[ "$(dpkg-query -W -f '${db:Status-Status}' "$1" 2>/dev/null)" = installed ]
 }
 
+# Print those of the packages that are not installed.
+zkl_missing() {
+	[ $# -gt 0 ] || return 0
+	printf '%s\n' "$@" | grep -vxFf <(dpkg-query -W -f '${db:Status-Status} ${Package}\n' "$@" 2>/dev/null |
+		sed -n 's/^installed //p') || true
+}
+
 # PGCONFIG: what PG_CONFIG says, else the newest installed server, else, after
 # an update of the lists, the newest that the distribution has.
 zkl_choose_postgres() {
@@ -115,7 +122,7 @@ zkl_install_telling() {
 # zkl_need_packages [PACKAGE...]: install what the build and the tests need, and these,
 # as far as it is not there.
 zkl_need_packages() {
-	local major missing=() p
+	local major missing=()
 	command -v apt-get >/dev/null ||
 		{ say "this is no Debian: the tools are taken as they are"; zkl_choose_postgres; return; }
 	zkl_choose_postgres
@@ -128,9 +135,7 @@ zkl_need_packages() {
 			major=${major%%/*}
 			wanted+=("postgresql-$major" "postgresql-server-dev-$major") ;;
 	esac
-	for p in "${wanted[@]}" "$@"; do
-		zkl_installed "$p" || missing+=("$p")
-	done
+	mapfile -t missing < <(zkl_missing "${wanted[@]}" "$@")
 	if [ ${#missing[@]} -gt 0 ]; then
 		zkl_may_install "${missing[*]} $([ ${#missing[@]} = 1 ] && echo is || echo are)"
 		zkl_update_lists
@@ -143,9 +148,7 @@ zkl_need_packages() {
 zkl_want_packages() {
 	local p missing=()
 	command -v apt-get >/dev/null || return 0
-	for p in "$@"; do
-		zkl_installed "$p" || missing+=("$p")
-	done
+	mapfile -t missing < <(zkl_missing "$@")
 	[ ${#missing[@]} -gt 0 ] || return 0
 	say "installing ${missing[*]}"
 	(zkl_may_install "packages are" && zkl_update_lists && zkl_install "${missing[@]}") && return
@@ -154,14 +157,18 @@ zkl_want_packages() {
 	done
 }
 
-# Print the packages of test/harness/packages. Those for one major version of PostgreSQL are left
-# out unless the server is Debian's. So are Debian's Node.js packages where another build of Node.js
-# is installed, which they would replace; see zkl_provide_node_driver.
+# zkl_test_packages FILE...: print the packages of test/harness/packages that these TAP files need.
+# Those for one major version of PostgreSQL are left out unless the server is Debian's. So are Debian's
+# Node.js packages where another build of Node.js is installed, which they would replace; see
+# zkl_provide_node_driver.
 zkl_test_packages() {
-	local major=${PGCONFIG#/usr/lib/postgresql/} versioned=/NN/d node=
+	local major=${PGCONFIG#/usr/lib/postgresql/} versioned=/NN/d node='' package pattern
 	[ "$major" = "$PGCONFIG" ] || versioned=s/NN/${major%%/*}/
 	! command -v node >/dev/null || [[ $(dpkg-query -W nodejs 2>/dev/null) = *dfsg* ]] || node=/^node/d
-	sed -e 's/[[:space:]]*#.*//; /^$/d' -e "$versioned" -e "$node" "$ZKL_ROOT/test/harness/packages"
+	sed -e '/^#/d; /^$/d' -e "$versioned" -e "$node" "$ZKL_ROOT/test/harness/packages" |
+		while read -r package pattern; do
+			! grep -qE -e "$pattern" "$@" || printf '%s\n' "$package"
+		done
 }
 
 # Install node-postgres into the work directory with npm, unless Node.js finds it already.
@@ -314,7 +321,8 @@ zkl_directory_in_memory() {
 # refuses to run as root. Sets work, the directory that all happens in. Its processes and
 # the directory go when this shell ends; the caller may look at them before. If it has a function
 # zkl_last_words, that is called between the two, however the shell ends. If ZKL_OTHER_CHECKOUT is
-# set, a copy of that checkout is in ZKLOCK_WORK/other.
+# set, a copy of that checkout is in ZKLOCK_WORK/other. If ZKL_KEPT_BUILDS is set, copies of the archives
+# in that directory are in ZKLOCK_WORK/kept; see builds.sh.
 zkl_go_inside() {
 	local script=$1 as=()
 	shift
@@ -327,6 +335,10 @@ zkl_go_inside() {
 	zkl_copy_tree "$ZKL_ROOT" "$work/tree"
 	[ -z "${ZKL_OTHER_CHECKOUT:-}" ] || zkl_copy_tree "$ZKL_OTHER_CHECKOUT" "$work/other"
 	mkdir "$work/tmp"
+	if [ -n "${ZKL_KEPT_BUILDS:-}" ]; then
+		mkdir "$work/kept"
+		cp "$ZKL_KEPT_BUILDS"/*.tar "$work/kept" 2>/dev/null || rm -f "$work"/kept/*
+	fi
 	memory=$(zkl_directory_in_memory)
 	if [ "$(id -u)" = 0 ]; then
 		chown -R postgres: "$work" ${memory:+"$memory"}
