@@ -20,7 +20,9 @@ use PostgreSQL::Test::Utils;
 # The released commits, oldest first, and their install scripts.
 our @RELEASES = split ' ', slurp_file('test/released/commits');
 my %script = (fef9331 => 'test/released/fef9331.sql', fc3ff86 => 'sql/zklock--1.0.sql', '39b8f94' => 'sql/zklock--1.1.sql');
-our %VERSION_OF = (fef9331 => '1.0', fc3ff86 => '1.0', '39b8f94' => '1.1');
+my %version = (fef9331 => '1.0', fc3ff86 => '1.0', '39b8f94' => '1.1');
+
+sub version_of { my ($release) = @_; return $version{$release}; }
 
 # Run a bash script with arguments. Returns its output, and dies if it fails.
 sub shell
@@ -83,7 +85,7 @@ sub node
 sub create_extension
 {
 	my ($self, $node, $database, $release, $schema) = @_;
-	my $version = $VERSION_OF{$release};
+	my $version = version_of($release);
 	copy($script{$release}, "$self->{extensions}/zklock--$version.sql") or croak "cannot install $release: $!";
 	$node->safe_psql($database, "CREATE EXTENSION zklock VERSION '$version' SCHEMA " . ($schema // 'public'));
 	return;

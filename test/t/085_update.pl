@@ -166,7 +166,8 @@ END
 	is(privileges_of($database, $granted), $privileges, "$release: grants, their grantors and revocations stay");
 	is(sql($node, q{SELECT reloptions FROM pg_class WHERE relname = 'zk_lock_stats'}, $database), '{security_barrier=true}', "$release: a view keeps its options");
 	my $kept = q{SELECT string_agg(proname, ' ' ORDER BY proname) FROM pg_proc WHERE proname ~ '^zk_.*_1_0$'};
-	is(sql($node, $kept, $database), 'zk_lock_queue_1_0 zk_session_1_0', "$release: only old functions that a view needs stay");
+	is(sql($node, $kept, $database), ZkRelease::version_of($release) eq '1.0' ? 'zk_lock_queue_1_0 zk_session_1_0' : '',
+		"$release: only old functions that a view needs stay");
 
 	sql($node, "CREATE DATABASE restored_$release");
 	sql($node, dump_of($database), "restored_$release");

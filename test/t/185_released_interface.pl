@@ -18,10 +18,10 @@ my $zk = coordinator(tick => 500)->start;
 my $node = $installation->node('a');
 $node->append_conf('postgresql.conf', "shared_preload_libraries = 'zklock'\nzklock.hosts = '@{[ $zk->hosts ]}'");
 $node->start;
-sql($node, qq{CREATE DATABASE "$_"}) foreach 'pinned', @ZkRelease::RELEASES;
+sql($node, qq{CREATE DATABASE "$_"}) foreach '1.0', '1.1', @ZkRelease::RELEASES;
 sql($node, 'CREATE EXTENSION zklock');
-is(sql($node, q{CREATE EXTENSION zklock VERSION '1.0'; SELECT extversion FROM pg_extension WHERE extname = 'zklock'}, 'pinned'),
-	'1.0', 'a script that names the version 1.0 can create it');
+is(sql($node, qq{CREATE EXTENSION zklock VERSION '$_'; SELECT extversion FROM pg_extension WHERE extname = 'zklock'}, $_),
+	$_, "a script that names the version $_ can create it") foreach '1.0', '1.1';
 
 # The interface as a list of facts, each of which must stay true. Arguments with defaults can be appended.
 sub interface_of

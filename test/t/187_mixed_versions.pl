@@ -88,6 +88,7 @@ foreach my $release (@ZkRelease::RELEASES)
 {
 	# The first release has no etcd, no ticks and no deadlock detection.
 	my $early = $release eq 'fef9331';
+	my $first_version = ZkRelease::version_of($release) eq '1.0';
 	next if $early && on_etcd();
 
 	my $installation = ZkRelease->new->install_from("$sources/$release");
@@ -101,7 +102,10 @@ foreach my $release (@ZkRelease::RELEASES)
 	my ($check) = slurp_file('doc/upgrading.md') =~ /^```sql settings\n(.*?)^```/ms;
 	like(sql($old, $check), qr{^zklock\.root\|/mistyped/\|/zklock\|.+$}m, "$release: the check of the settings finds a refused value");
 	sql($old, 'ALTER SYSTEM RESET zklock.root');
-	is(sql($old, q{CREATE EXTENSION zklock; SELECT setting FROM pg_settings WHERE name = 'zklock.max_locks'}), '1024', "$release runs the old library");
+	# From 1.1 on, that value has disabled locking until a restart.
+	$old->restart unless $first_version;
+	is(sql($old, q{CREATE EXTENSION zklock; SELECT extversion, setting FROM pg_extension, pg_settings WHERE extname = 'zklock' AND name = 'zklock.max_locks'}),
+		$first_version ? '1.0|1024' : '1.1|4096', "$release runs the old library");
 	wait_for_lease($old);
 
 	my %session = (new => ZkTest::Session->new($new), $release => ZkTest::Session->new($old));
@@ -114,7 +118,7 @@ foreach my $release (@ZkRelease::RELEASES)
 	}
 
 	# The documented exception: the old server drops a wait record that has a name of nine components.
-	unless ($early)
+	if ($first_version && !$early)
 	{
 		my $deep = join '/', 1 .. 9;
 		my ($holder, $waiter) = map { ZkTest::Session->new($new) } 1, 2;
