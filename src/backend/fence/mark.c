@@ -36,6 +36,7 @@
 
 #include "backend/fence/mark.h"
 #include "backend/fence/snapshot.h"
+#include "backend/fence/triggers.h"
 #include "common/compat.h"
 #include "common/encoding.h"
 
@@ -449,8 +450,8 @@ new_mark(const char *resource, int64 token, TransactionId lower, const char *pre
 }
 
 /*
- * Insert a row, or write a change over the one that was read. Triggers of the table do not fire.
- * What its owner may have added to be computed, checks and index expressions, runs as
+ * Insert a row, or write a change over the one that was read. What the table's owner may have added
+ * to be computed, checks, index expressions and AFTER row triggers (triggers.c), runs as
  * that owner and not as the writer, and neither of them sets the other's search_path, or any other
  * setting.
  */
@@ -461,6 +462,7 @@ write_row(Table *table, bool exists, const Change *change)
 	EState	   *estate = CreateExecutorState();
 	ResultRelInfo *target = makeNode(ResultRelInfo);
 	TupleTableSlot *row = table_slot_create(table->relation, NULL);
+	Bitmapset  *set_columns = NULL;
 	Oid			user;
 	int			security;
 	int			settings;
@@ -481,11 +483,12 @@ write_row(Table *table, bool exists, const Change *change)
 			continue;
 		row->tts_values[table->columns[i] - 1] = change->values[i];
 		row->tts_isnull[table->columns[i] - 1] = change->isnull[i];
+		set_columns = bms_add_member(set_columns, table->columns[i]);
 	}
 	ExecStoreVirtualTuple(row);
 
 	InitResultRelInfo(target, table->relation, 0, NULL, 0);
-	target->ri_TrigDesc = NULL;
+	zkl_fence_triggers_begin(target, set_columns);
 	estate->es_snapshot = RegisterSnapshot(GetLatestSnapshot());
 	estate->es_output_cid = GetCurrentCommandId(true);
 
@@ -501,14 +504,15 @@ write_row(Table *table, bool exists, const Change *change)
 	else
 		ExecSimpleRelationInsert(target, estate, row);
 	ExecCloseIndices(target);
+	/* the next one who looks, maybe of the same command, must see it */
+	CommandCounterIncrement();
+	zkl_fence_triggers_fire(target, estate);
 	AtEOXact_GUC(false, settings);
 	SetUserIdAndSecContext(user, security);
 
 	UnregisterSnapshot(estate->es_snapshot);
 	ExecDropSingleTupleTableSlot(row);
 	FreeExecutorState(estate);
-	/* the next one who looks, maybe of the same command, must see it */
-	CommandCounterIncrement();
 }
 
 /* One at a time passes for a resource, until the end of his transaction. */
