@@ -216,6 +216,56 @@ zkl_written_note_begun(const QueryDesc *query)
 	}
 }
 
+/* Does the plan have a custom scan, other than one of a table that the statement only reads? */
+static bool
+has_custom_scan(const PlannedStmt *stmt, const Plan *plan)
+{
+	List	   *children = NIL;
+	ListCell   *lc;
+
+	if (plan == NULL)
+		return false;
+	check_stack_depth();
+	if (IsA(plan, CustomScan))
+	{
+		Index		scanned = ((const Scan *) plan)->scanrelid;
+
+		if (scanned == 0 || rt_fetch(scanned, stmt->rtable)->rellockmode != AccessShareLock)
+			return true;
+	}
+	else if (IsA(plan, SubqueryScan))
+		return has_custom_scan(stmt, ((const SubqueryScan *) plan)->subplan);
+	else if (IsA(plan, Append))
+		children = ((const Append *) plan)->appendplans;
+	else if (IsA(plan, MergeAppend))
+		children = ((const MergeAppend *) plan)->mergeplans;
+	foreach(lc, children)
+	{
+		if (has_custom_scan(stmt, lfirst(lc)))
+			return true;
+	}
+	return has_custom_scan(stmt, plan->lefttree) || has_custom_scan(stmt, plan->righttree);
+}
+
+/*
+ * The statement modifies or locks rows. A custom scan can do that on another server, as those of
+ * Citus do. "far": the rows are modified, and the plan has no target on this server.
+ */
+static pg_noinline void
+note_custom_scans(const PlannedStmt *stmt, bool far)
+{
+	bool		found = has_custom_scan(stmt, stmt->planTree) ||
+		(stmt->commandType != CMD_SELECT && IsA(stmt->planTree, CustomScan));
+	ListCell   *lc;
+
+	foreach(lc, stmt->subplans)
+	{
+		found = found || has_custom_scan(stmt, lfirst(lc));
+	}
+	if (found)
+		zkl_written_elsewhere = Max(zkl_written_elsewhere, far ? ZKL_WRITTEN_FAR : ZKL_WRITTEN_HERE);
+}
+
 /*
  * Does the statement write to a foreign table? SELECT FOR UPDATE locks rows: here that takes a
  * transaction id, on another server it leaves no trace here.
@@ -226,9 +276,12 @@ zkl_written_note_plan(const PlannedStmt *stmt)
 	ListCell   *lc;
 	int			at = -1;
 	int			target;
+	bool		has_target = false;
+	LOCKMODE	strongest = zkl_writes(stmt) ? RowExclusiveLock : stmt->rowMarks != NIL ? RowShareLock : NoLock;
 
 	while ((target = ZKL_NEXT_TARGET(stmt, at)) > 0)
 	{
+		has_target = true;
 		if (rt_fetch(target, stmt->rtable)->relkind == RELKIND_FOREIGN_TABLE)
 			zkl_written_elsewhere = ZKL_WRITTEN_FAR;
 	}
@@ -240,6 +293,17 @@ zkl_written_note_plan(const PlannedStmt *stmt)
 			rt_fetch(mark->rti, stmt->rtable)->relkind == RELKIND_FOREIGN_TABLE)
 			zkl_written_elsewhere = ZKL_WRITTEN_HERE;
 	}
+
+	/*
+	 * In a plan of Citus, only the lock modes show FOR UPDATE and a WITH that
+	 * writes.
+	 */
+	foreach(lc, stmt->rtable)
+	{
+		strongest = Max(strongest, lfirst_node(RangeTblEntry, lc)->rellockmode);
+	}
+	if (strongest > AccessShareLock)
+		note_custom_scans(stmt, strongest > RowShareLock && !has_target);
 }
 
 /* Foreign partitions that rows were routed to: the plan does not name them. */
@@ -326,7 +390,11 @@ zkl_written_note_utility(Node *stmt, bool done)
 	ListCell   *lc;
 
 	if (IsA(stmt, CopyStmt) && ((CopyStmt *) stmt)->is_from)
+	{
+		/* Another library can send the rows to other servers, as Citus does. */
+		zkl_written_elsewhere = Max(zkl_written_elsewhere, ZKL_WRITTEN_HERE);
 		note_named_table(((CopyStmt *) stmt)->relation, false, done);
+	}
 	else if (IsA(stmt, LockStmt) && zkl_written_elsewhere == ZKL_WRITTEN_NOTHING)
 		zkl_written_elsewhere = ZKL_WRITTEN_HERE;
 	else if (IsA(stmt, NotifyStmt))

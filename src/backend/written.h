@@ -9,7 +9,11 @@
  * that has written keeps its locks to its end, and is ended when it is idle and
  * has lost one.
  *
- * Other effects outside (a file, a program, a sequence) are not seen.
+ * A plan that modifies or locks rows and has a custom scan counts as a write, and so
+ * does every COPY FROM. Citus runs both on other servers.
+ *
+ * Other effects outside (a file, a program, a sequence, a function or procedure that
+ * an extension runs on another server) are not seen.
  *
  * Copyright (c) 2026, zklock developers
  *
