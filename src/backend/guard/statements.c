@@ -540,44 +540,62 @@ guard_needs_fmgr(Oid function)
 	return is_procedural(function, &trigger) || trigger;
 }
 
+/* Call the function whose FmgrInfo is in fn_extra, as a level of its own. */
+static Datum
+call_as_level(PG_FUNCTION_ARGS)
+{
+	MemoryContext context = CurrentMemoryContext;
+	FmgrInfo   *wrapper = fcinfo->flinfo;
+	bool		outermost = zkl_guard.nesting == 0;
+	sig_atomic_t exempt = zkl_guard.exempt;
+	Datum		result;
+
+	if (outermost)
+	{
+		if (zkl_is_concerned())
+			begin_statement();
+		zkl_guard.exempt = false;
+	}
+	zkl_enter_level();
+	fcinfo->flinfo = wrapper->fn_extra;
+	PG_TRY();
+	{
+		result = FunctionCallInvoke(fcinfo);
+	}
+	PG_CATCH();
+	{
+		fcinfo->flinfo = wrapper;
+		if (outermost)
+			zkl_guard.exempt = exempt;
+		zkl_leave_level_by_error(context);
+		PG_RE_THROW();
+	}
+	PG_END_TRY();
+	fcinfo->flinfo = wrapper;
+	if (outermost)
+		zkl_guard.exempt = exempt;
+	zkl_leave_level();
+	return result;
+}
+
+/*
+ * This hook must not raise an error, because the hooks of other libraries would then see a start
+ * without an end. So it only wraps the function, once, in call_as_level(). PostgreSQL reports an
+ * error of the wrapper to all hooks as FHET_ABORT.
+ */
 static void
 guard_fmgr(FmgrHookEventType event, FmgrInfo *flinfo, Datum *private)
 {
-	/* of the outermost call, if that is a level of its own */
-	static MemoryContext context = NULL;
-	static sig_atomic_t exempt = false;
-
-	switch (event)
+	if (event == FHET_START && flinfo->fn_addr != call_as_level)
 	{
-		case FHET_START:
-			if (prev_fmgr)
-				prev_fmgr(event, flinfo, private);
-			/* PostgreSQL does not end what fails to begin */
-			if (zkl_guard.nesting == 0)
-			{
-				if (zkl_is_concerned())
-					begin_statement();
-				context = CurrentMemoryContext;
-				exempt = zkl_guard.exempt;
-				zkl_guard.exempt = false;
-			}
-			zkl_enter_level();
-			break;
-		case FHET_END:
-			if (prev_fmgr)
-				prev_fmgr(event, flinfo, private);
-			if (zkl_guard.nesting == 1)
-				zkl_guard.exempt = exempt;
-			zkl_leave_level();
-			break;
-		case FHET_ABORT:
-			if (prev_fmgr)
-				prev_fmgr(event, flinfo, private);
-			if (zkl_guard.nesting == 1)
-				zkl_guard.exempt = exempt;
-			zkl_leave_level_by_error(context);
-			break;
+		FmgrInfo   *function = MemoryContextAlloc(flinfo->fn_mcxt, sizeof(FmgrInfo));
+
+		*function = *flinfo;
+		flinfo->fn_addr = call_as_level;
+		flinfo->fn_extra = function;
 	}
+	if (prev_fmgr)
+		prev_fmgr(event, flinfo, private);
 }
 
 /* What no other hook sees: a function called by the fast path, and one of dblink. */
