@@ -27,10 +27,22 @@
 
 /* From libpq/libpq.h, which wants the headers of libraries that we have no use for. */
 extern bool pq_check_connection(void);
+extern PGDLLIMPORT struct WaitEventSet *FeBeWaitSet;
 
 /* How often a backend that waits looks whether its client is still there, whatever
  * client_connection_check_interval says. */
 #define CLIENT_CHECK_MS		1000
+
+/*
+ * Does this process have a connection to a client? MyProcPort does not tell, because pglogical's
+ * workers set it to an empty struct. Nor does whereToSendOutput, which a worker can redirect to a
+ * message queue. Only pq_init() creates the wait event set.
+ */
+static bool
+has_client(void)
+{
+	return MyProcPort != NULL && FeBeWaitSet != NULL;
+}
 
 /*
  * Whoever waits has a place in a queue, and may be granted what nobody will use. So once a
@@ -48,7 +60,7 @@ zkl_sleep(long ms, uint32 *wait_event, const char *name)
 	if (now >= next_look)
 	{
 		next_look = now + ZKL_MS(CLIENT_CHECK_MS);
-		if (MyProcPort != NULL && !pq_check_connection())
+		if (has_client() && !pq_check_connection())
 			ClientConnectionLost = InterruptPending = true;
 	}
 	else
@@ -71,7 +83,7 @@ zkl_client_can_hear(int ms)
 {
 	struct pollfd socket = {.events = POLLOUT};
 
-	if (MyProcPort == NULL || whereToSendOutput != DestRemote)
+	if (!has_client() || whereToSendOutput != DestRemote)
 		return true;
 	socket.fd = *(pgsocket *) MyProcPort;
 	return poll(&socket, 1, ms) > 0;
@@ -105,7 +117,7 @@ zkl_client_mark_last_message(void)
 {
 	pgsocket	socket;
 
-	if (MyProcPort == NULL || whereToSendOutput != DestRemote)
+	if (!has_client() || whereToSendOutput != DestRemote)
 		return;
 	socket = *(pgsocket *) MyProcPort;
 	if (set_cork(socket, 1))

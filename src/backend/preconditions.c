@@ -100,6 +100,11 @@ zkl_refuse_backend_level(void)
 void
 zkl_refuse_standby(void)
 {
+	if (!IsUnderPostmaster)
+		ereport(ERROR,
+				(errcode(ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
+				 errmsg("cannot acquire zklock locks in single-user mode"),
+				 errdetail("The zklock worker does not run in that mode.")));
 	if (!zkl_standby_locks && RecoveryInProgress())
 		ereport(ERROR,
 				(errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION),

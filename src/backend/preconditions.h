@@ -25,7 +25,7 @@ extern void zkl_refuse_wrong_process(void);
 /* An error where zklock.backend_level is off. */
 extern void zkl_refuse_backend_level(void);
 
-/* Raises an error during recovery if zklock.standby_locks is off. */
+/* Raises an error during recovery if zklock.standby_locks is off, and in single-user mode. */
 extern void zkl_refuse_standby(void);
 
 #endif							/* ZKL_PRECONDITIONS_H */

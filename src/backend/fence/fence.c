@@ -39,7 +39,7 @@
  * The table is the one that belongs to the same extension as the function that was
  * called, by OID. No statement is parsed, no plan is kept, no name is looked up but
  * in the function's own schema, and none of the table's triggers, rules and policies
- * has a say: search_path, rights and row security of the writer do not matter, and
+ * can change a mark: search_path, rights and row security of the writer do not matter, and
  * a user who renames a schema and puts another table in its place gets an error.
  *
  * Copyright (c) 2026, zklock developers
@@ -590,6 +590,26 @@ prepare_guard(FunctionCallInfo fcinfo)
 	return guard;
 }
 
+/*
+ * Does the UPDATE set the token column? A replicated UPDATE sets all columns. PostgreSQL's apply
+ * worker reports that to the trigger; pglogical's reports none, except generated ones.
+ */
+static bool
+update_sets_column(const TriggerData *call, AttrNumber column)
+{
+	TupleDesc	desc = RelationGetDescr(call->tg_relation);
+
+	if (bms_is_member(column - FirstLowInvalidHeapAttributeNumber, call->tg_updatedcols))
+		return true;
+	if (SessionReplicationRole != SESSION_REPLICATION_ROLE_REPLICA)
+		return false;
+	for (int i = 0; i < desc->natts; i++)
+		if (TupleDescAttr(desc, i)->attgenerated == '\0' &&
+			bms_is_member(i + 1 - FirstLowInvalidHeapAttributeNumber, call->tg_updatedcols))
+			return false;
+	return true;
+}
+
 /* The token that the new row brings along. */
 static int64
 token_of_row(TriggerData *call, const GuardCall *guard)
@@ -608,8 +628,7 @@ token_of_row(TriggerData *call, const GuardCall *guard)
 	if (TRIGGER_FIRED_BY_UPDATE(call->tg_event))
 	{
 		row = call->tg_newtuple;
-		if (!bms_is_member(guard->column - FirstLowInvalidHeapAttributeNumber,
-						   call->tg_updatedcols))
+		if (!update_sets_column(call, guard->column))
 			ereport(ERROR,
 					(errcode(ZKL_ERRCODE_FENCING_TOKEN_MISSING),
 					 errmsg("no fencing token for \"%s\"", guard->resource),

@@ -67,10 +67,22 @@ describe_loss(ErrorData *edata)
 	edata->hint = pstrdup("Connect again, and acquire the lock again before you repeat the work.");
 }
 
+/*
+ * Does a lost lock cause this FATAL error? With exit_on_error, the cancel of a doomed statement is
+ * FATAL too, and passes none of the handlers that would convert it.
+ */
+static bool
+is_caused_by_loss(const ErrorData *edata)
+{
+	if (edata->sqlerrcode == ERRCODE_QUERY_CANCELED)
+		return (zkl_guard.relying || zkl_guard.doom != ZKL_LOSS_NONE) && !zkl_still_good(0);
+	return zkl_guard.dying && edata->sqlerrcode == ERRCODE_ADMIN_SHUTDOWN;
+}
+
 static void
 guard_emit_log(ErrorData *edata)
 {
-	if (zkl_guard.dying && edata->elevel == FATAL && edata->sqlerrcode == ERRCODE_ADMIN_SHUTDOWN)
+	if (edata->elevel == FATAL && is_caused_by_loss(edata))
 	{
 		describe_loss(edata);
 		if (zkl_guard.nesting == 0 && debug_query_string == NULL)
