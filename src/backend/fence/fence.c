@@ -423,8 +423,7 @@ refuse_future(const char *resource, int64 token)
 {
 	ZklTime		presented = zkl_now();
 	int64		mark;
-	char		trouble[ZKL_TROUBLE_SIZE];
-	bool		known;
+	const char *trouble;
 
 	if (zkl_shared == NULL || token <= (int64) pg_atomic_read_u64(&zkl_shared->mark))
 		return;
@@ -433,14 +432,14 @@ refuse_future(const char *resource, int64 token)
 	{
 		if (zkl_now() - presented > ZKL_MS(ASK_PATIENCE_MS))
 		{
-			known = zkl_trouble_read(trouble);
+			trouble = zkl_trouble_text();
 			ereport(ERROR,
 					(errcode(ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
 					 errmsg("could not verify fencing token " INT64_FORMAT " for \"%s\"",
 							token, resource),
 					 pg_atomic_read_u32(&zkl_shared->worker_pid) == 0 ?
 					 errdetail("The zklock worker is not running.") :
-					 known ? errdetail("%s", zkl_text_for_message(trouble)) :
+					 trouble != NULL ? errdetail("%s", zkl_text_for_message(trouble)) :
 					 errdetail("%s did not answer within %d ms.", zkl_coordinator_name(), ASK_PATIENCE_MS),
 					 errhint("The token is higher than any that this server has seen, so %s must confirm it. Check zk_session, and retry.",
 							 zkl_coordinator_name())));
