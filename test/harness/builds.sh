@@ -24,10 +24,10 @@ zkl_fingerprint() {
 		while read -r compiler; do
 			"$compiler" --version
 			searched+=$("$compiler" -E -v -x c /dev/null 2>&1 | sed -n 's,^ \(/[^ ]*\)$,\1,p')$'\n'
-		done < <(awk '/ -o / { print $1 }' <<<"$commands" | sort -u)
+		done < <(awk '/ -o / && $1 !~ /^-/ { print $1 }' <<<"$commands" | sort -u)
 		mapfile -t directories < <({ echo "$searched"; grep -oP ' (-I|-isystem) ?\K/\S+' <<<"$commands"; } | grep . | sort -u)
 		find -H "${directories[@]}" -name '*.h' -printf '%p %s %C@\n' || true
-	} 2>&1 | sha256sum
+	} 2>/dev/null | sha256sum
 }
 
 # zkl_restore_build NAME MAKE_ARGUMENT...: unpack the kept products of that build into the current
