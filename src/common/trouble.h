@@ -44,7 +44,7 @@ typedef enum ZklTrouble
 	/* Warnings */
 	ZKL_TROUBLE_PROVISIONAL,	/* no majority has confirmed the etcd cluster */
 	ZKL_TROUBLE_WATCHES,		/* watches on etcd fail */
-	ZKL_TROUBLE_SIZE,			/* etcd's database is nearly full */
+	ZKL_TROUBLE_QUOTA,			/* etcd's database is nearly full */
 	ZKL_TROUBLE_KEYS,			/* too many keys for a change of etcd's leader */
 
 	ZKL_TROUBLES				/* their number */

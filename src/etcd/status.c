@@ -175,7 +175,7 @@ look_at_size(Etcd *etcd, const Zklock__Etcd__StatusResponse * status)
 	if (status->dbsizequota > 0)
 		etcd->quota = status->dbsizequota;
 	if (status->dbsize < etcd->quota / 4 * 3 || etcd->full)
-		etcd_trouble(etcd, ZKL_TROUBLE_SIZE, "");
+		etcd_trouble(etcd, ZKL_TROUBLE_QUOTA, "");
 	if (status->dbsize < etcd->quota / 4 * 3)
 		return;
 	snprintf(text, sizeof(text), "etcd's database uses %lld MB of %lld MB%s", (long long) (status->dbsize >> 20),
@@ -184,7 +184,7 @@ look_at_size(Etcd *etcd, const Zklock__Etcd__StatusResponse * status)
 	if (!etcd->full)
 	{
 		snprintf(message, sizeof(message), "%s: compact and defragment it", text);
-		etcd_trouble(etcd, ZKL_TROUBLE_SIZE, message);
+		etcd_trouble(etcd, ZKL_TROUBLE_QUOTA, message);
 	}
 	if (etcd->size_logged == etcd->connection)
 		return;
@@ -204,7 +204,7 @@ on_status_denied(Etcd *etcd, ZklTime now)
 							   "Monitor the size of the database by other means, or install etcd 3.5.32, 3.6.12 or later.");
 	etcd->status_denied = true;
 	etcd->version[0] = '\0';
-	etcd_trouble(etcd, ZKL_TROUBLE_SIZE, "");
+	etcd_trouble(etcd, ZKL_TROUBLE_QUOTA, "");
 	etcd_trouble(etcd, ZKL_TROUBLE_MEMBER, "");
 	if (etcd->full)
 		report_full(etcd);

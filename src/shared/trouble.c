@@ -24,6 +24,7 @@ static const uint32 symptom_of[ZKL_TROUBLES] = {
 void
 zkl_trouble_write(ZklTrouble cause, const char *text)
 {
+	Assert(cause < ZKL_TROUBLES);
 	zkl_text_write(&zkl_shared->trouble[cause], text);
 }
 
