@@ -146,6 +146,13 @@ needs_sync(const ZklEtcdLease *lease)
 	return lease->term_in_doubt && !lease->synced && !BROKEN(SYNC);
 }
 
+/* A network that is always slow is no sign of a snapshot. */
+static bool
+is_suddenly_slow(const ZklEtcdLease *lease, ZklTime took)
+{
+	return took >= max_time(SNAPSHOT_DELAY, 2 * lease->beat_took);
+}
+
 static bool
 is_unseen(const ZklEtcdLease *lease, const ZklEtcdLeaseKey *key)
 {
@@ -732,13 +739,15 @@ confirmed(ZklEtcdLease *lease, const ZklEtcdLeaseStep *step, const ZklEtcdLeaseA
 	if (lease->spent)
 		return;
 
-	/* a network that is always slow is no sign of a snapshot */
 	if (!lease->synced)
 	{
-		if (now - stamp >= max_time(SNAPSHOT_DELAY, 2 * lease->beat_took))
+		if (is_suddenly_slow(lease, now - stamp))
 			lease->term_in_doubt = true;
 		lease->beat_took = now - stamp;
 	}
+	else if (lease->dropped_took != 0)
+		lease->beat_took = lease->dropped_took + (now - lease->sent);
+	lease->dropped_took = 0;
 
 	if (answer->raft_term > lease->lease.term && !BROKEN(TERM))
 		spend(lease, now, share_of_herd(lease, now));
@@ -749,7 +758,11 @@ confirmed(ZklEtcdLease *lease, const ZklEtcdLeaseStep *step, const ZklEtcdLeaseA
 		spend(lease, now, 0);
 	}
 	else if (needs_sync(lease))
-		lease->renewal = stamp;
+	{
+		/* if the next heartbeat is due, the write follows that one */
+		if (now < lease->beat_at)
+			lease->renewal = stamp;
+	}
 	else if (!any_key(lease, ZKL_ETCD_KEY_HELD, is_unseen) &&
 			 !any_key(lease, ZKL_ETCD_KEY_HELD, is_elsewhere))
 		lease->lease.good_until = max_time(lease->lease.good_until,
@@ -833,6 +846,12 @@ done(ZklEtcdLease *lease, const ZklEtcdLeaseStep *step, const ZklEtcdLeaseAnswer
 				spend(lease, now, 0);
 			else if (BROKEN(CONFIRM))
 				lease->lease.good_until = lease->sent + lease->timeout - lease->epsilon;
+			else if (!lease->term_in_doubt && now >= lease->beat_at && is_suddenly_slow(lease, now - lease->sent))
+			{
+				/* a CONFIRM could only raise this doubt */
+				lease->term_in_doubt = true;
+				lease->dropped_took = now - lease->sent;
+			}
 			else
 				lease->renewal = BROKEN(STAMP) ? now : lease->sent;
 			break;

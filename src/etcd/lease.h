@@ -38,6 +38,9 @@
  *	 machine ends the doubt. The rule assumes that a member does not miss that many entries
  *	 and an election, and catch up, without either sign. Only a write with every heartbeat
  *	 would need no such assumption.
+ *	 A slow disk gives the second sign too, and makes the write slow. So a heartbeat that raises
+ *	 the doubt when the next one is due is dropped, and the write follows the next keepalive,
+ *	 whose stamp is later. While the doubt lasts no other heartbeat is dropped.
  * - A renewal can slip in between the two steps of a revocation, and is answered with
  *	 a TTL although the lease goes. Hence "one life": an answer counts only while the
  *	 lease cannot have been found expired, that is, before its own deadline. And the
@@ -330,6 +333,8 @@ typedef struct ZklEtcdLease
 	int64_t		step_revision;	/* in the latest answer to a Txn of the
 								 * machine */
 	ZklTime		beat_took;		/* the latest KEEPALIVE and its CONFIRM */
+	ZklTime		dropped_took;	/* a KEEPALIVE that was dropped without a
+								 * CONFIRM; 0 = none */
 
 	ZklTime		beat_at;		/* the next is due */
 	ZklTime		retry_at;		/* after a refusal: no step before this */

@@ -445,10 +445,63 @@ test_snapshot(void)
 		go(&r);
 		r.now += ZKL_MS(1200);
 		go(&r);
-		CHECK((r.m.renewal != 0) == (beat == 0), "only the first of equally slow heartbeats needs a write");
-		while (r.m.renewal != 0)
+		CHECK(r.m.term_in_doubt == (beat == 0), "only the first of equally slow heartbeats needs a write");
+		while (r.m.term_in_doubt || r.m.renewal != 0)
 			go(&r);
 	}
+}
+
+/*
+ * The leader's disk becomes slow: each read and write takes "each", and the first keepalive takes
+ * "first". Returns the least that was left of the lease. "*writes" counts the SYNCs.
+ */
+static ZklTime
+least_lease_on_slow_disk(ZklTime first, ZklTime each, int *writes)
+{
+	Rig			r;
+	ZklTime		least = INT64_MAX;
+
+	*writes = 0;
+	start_held(&r, ZKL_ETCD_H);
+	for (int i = 0; i < 20; i++)
+	{
+		ZklEtcdStepKind kind = next(&r);
+		ZklEtcdLeaseAnswer a = healthy(&r);
+
+		r.now += kind != ZKL_ETCD_KEEPALIVE ? each : i == 0 ? first : 0;
+		*writes += kind == ZKL_ETCD_SYNC;
+		if (r.m.deadline - r.now < least)
+			least = r.m.deadline - r.now;
+		say(&r, &a);
+	}
+	return least;
+}
+
+static void
+test_slow_disk(void)
+{
+	Rig			r;
+	ZklEtcdLeaseAnswer a;
+	ZklTime		deadline;
+	int			writes;
+
+	for (int ms = 0; ms <= 2200; ms += 110)
+	{
+		CHECK(least_lease_on_slow_disk(ZKL_MS(ms), ZKL_MS(2200), &writes) > 0,
+			  "no lapse with steps of 2.2 s after a keepalive of %d ms", ms);
+		CHECK_INT(writes, 1, "one write ends the doubt");
+	}
+
+	start_held(&r, ZKL_ETCD_H);
+	deadline = r.m.deadline;
+	next(&r);
+	r.now += SEC(2);
+	a = healthy(&r);
+	say(&r, &a);
+	CHECK(go(&r) == ZKL_ETCD_KEEPALIVE && go(&r) == ZKL_ETCD_SYNC && r.m.deadline == deadline,
+		  "after a slow keepalive nothing counts before the write");
+	r.term++;
+	CHECK(go(&r) == ZKL_ETCD_CONFIRM && r.m.spent && r.m.deadline == deadline, "which reveals another leader");
 }
 
 /* What a heartbeat needs. Each case spoils one thing. */
@@ -505,7 +558,8 @@ test_heartbeat(void)
 		a = healthy(&r);
 		say(&r, &a);
 		if (i == 10)
-			CHECK(go(&r) == ZKL_ETCD_SYNC && go(&r) == ZKL_ETCD_CONFIRM, "a slow heartbeat is confirmed again");
+			CHECK(go(&r) == ZKL_ETCD_KEEPALIVE && go(&r) == ZKL_ETCD_SYNC && go(&r) == ZKL_ETCD_CONFIRM,
+				  "a slow heartbeat is repeated with a write");
 		CHECK((r.m.deadline > deadline) == (i == 0 || i == 8 || i == 10), "%s: the deadline", names[i]);
 		CHECK(r.m.spent == (i == 6), "%s: the lease", names[i]);
 		CHECK(((r.news & ZKL_ETCD_NEWS_LOST) != 0) == (i == 8), "%s: the key", names[i]);
@@ -1291,6 +1345,7 @@ main(void)
 	test_replace();
 	test_heartbeat();
 	test_snapshot();
+	test_slow_disk();
 	test_connection();
 	test_unknown_move();
 	test_lapse();
