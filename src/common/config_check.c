@@ -13,6 +13,7 @@
 #include "postgres.h"
 
 #include "catalog/pg_authid_d.h"
+#include "common/string.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
 #include "utils/formatting.h"
@@ -24,7 +25,9 @@
 #include "common/compat.h"
 #include "common/config_check.h"
 #include "common/lockname.h"
+#include "common/near_miss.h"
 #include "common/settings.h"
+#include "common/slew.h"
 
 #define PREFIX				"zklock."
 
@@ -99,16 +102,45 @@ assign(List *assignments, const char *name, const char *value, const char *file,
 	return assignments;
 }
 
-/* Warn about a name such as zk_lock.hosts. It may belong to another extension, so it is no error. */
+/* A name with its bytes outside ASCII escaped, so that an invisible character can be seen. */
+static char *
+show_name(const char *name)
+{
+	StringInfoData shown;
+
+	initStringInfo(&shown);
+	for (; *name != '\0'; name++)
+		appendStringInfo(&shown, IS_HIGHBIT_SET(*name) ? "\\x%02x" : "%c", (unsigned char) *name);
+	return shown.data;
+}
+
+/* Does the check concern this name? */
+static bool
+is_relevant(const char *name)
+{
+	return has_prefix(name) || zkl_near_miss_of(name) != NULL;
+}
+
+/*
+ * Is this a near miss that selects no default? It is so if the real setting is assigned too, or if
+ * another extension has defined the name.
+ */
+static bool
+is_harmless(List *assignments, const char *name)
+{
+	return !has_prefix(name) &&
+		(find_assignment(assignments, zkl_near_miss_of(name)) != NULL ||
+		 (GetConfigOption(name, true, false) != NULL &&
+		  (GetConfigOptionFlags(name, true) & GUC_CUSTOM_PLACEHOLDER) == 0));
+}
+
+/* Warn about a name such as zk_lock.acl. It may belong to another extension, so it is no error. */
 static void
 warn_about_prefix(const char *name)
 {
-	const char *dot = strchr(name, '.');
-	int			len = dot != NULL ? (int) (dot + 1 - name) : 0;
-
-	if (varstr_levenshtein(asc_tolower(name, len), len, PREFIX, strlen(PREFIX), 1, 1, 1, true) == 1)
+	if (zkl_prefix_is_mistyped(name))
 		ereport(WARNING,
-				(errmsg("zklock ignores the setting \"%s\"", name),
+				(errmsg("zklock ignores the setting \"%s\"", show_name(name)),
 				 errhint("The names of zklock's settings begin with \"%s\".", PREFIX)));
 }
 
@@ -130,7 +162,9 @@ zkl_config_at_start(void)
 			continue;
 		if (!has_prefix(setting->name))
 			warn_about_prefix(setting->name);
-		else if (setting->source <= PGC_S_FILE)
+		if (!is_relevant(setting->name))
+			continue;
+		if (setting->source <= PGC_S_FILE)
 			assignments = assign(assignments, setting->name, value, setting->sourcefile, setting->sourceline);
 		else
 		{
@@ -154,7 +188,7 @@ zkl_config_at_next_start(List **assignments)
 		!ParseConfigFile(PG_AUTOCONF_FILENAME, false, NULL, 0, 0, DEBUG2, &head, &tail))
 		return false;
 	for (const ConfigVariable *item = head; item != NULL; item = item->next)
-		if (item->name != NULL && has_prefix(item->name) && find_assignment(command_line, item->name) == NULL)
+		if (item->name != NULL && is_relevant(item->name) && find_assignment(command_line, item->name) == NULL)
 			*assignments = assign(*assignments, item->name, item->value, item->filename, item->sourceline);
 	*assignments = list_concat(*assignments, command_line);
 	return true;
@@ -193,7 +227,14 @@ zkl_config_has_unknown_name(void)
 
 	(void) zkl_config_at_next_start(&assignments);
 	for (int i = 0; i < list_length(assignments) && distance == 0; i++)
-		(void) nearest_setting(((Assignment *) list_nth(assignments, i))->name, &distance);
+	{
+		const Assignment *assignment = list_nth(assignments, i);
+
+		if (has_prefix(assignment->name))
+			(void) nearest_setting(assignment->name, &distance);
+		else if (!is_harmless(assignments, assignment->name))
+			return true;
+	}
 	return distance > 0;
 }
 
@@ -203,7 +244,7 @@ begin_problem(StringInfo problems, const Assignment *assignment, bool show_value
 {
 	char		value[VALUE_SHOWN_SIZE];
 
-	appendStringInfo(problems, "%s%s", problems->len > 0 ? " " : "", assignment->name);
+	appendStringInfo(problems, "%s%s", problems->len > 0 ? " " : "", show_name(assignment->name));
 	if (show_value)
 	{
 		(void) zkl_hosts_redact(assignment->value, value, sizeof(value));
@@ -218,7 +259,10 @@ try_value(const Assignment *assignment)
 {
 	MemoryContext context = CurrentMemoryContext;
 	ErrorData  *volatile error = NULL;
+	bool		exit_on_error = ExitOnAnyError;
 
+	/* With exit_on_error, the error would end the process. */
+	ExitOnAnyError = false;
 	PG_TRY();
 	{
 		(void) set_config_option_ext(assignment->name, assignment->value, PGC_POSTMASTER, PGC_S_TEST,
@@ -231,6 +275,7 @@ try_value(const Assignment *assignment)
 		FlushErrorState();
 	}
 	PG_END_TRY();
+	ExitOnAnyError = exit_on_error;
 	return error;
 }
 
@@ -244,7 +289,7 @@ advise_on_root(StringInfo problems, const char *value)
 {
 	StringInfoData root;
 
-	if (strcmp(zkl_root, "/zklock") != 0)
+	if (strcmp(zkl_root, ZKL_DEFAULT_ROOT) != 0)
 	{
 		appendStringInfo(problems, " This server is using '%s': set that value again, or stop all jobs before changing the root on all servers.",
 						 zkl_root);
@@ -294,6 +339,29 @@ describe_invalid(StringInfo problems, const Assignment *assignment,
 		appendStringInfo(problems, " %s", error->hint);
 }
 
+/*
+ * Servers on earlier versions that share this line agree on the default, so a correction on one of
+ * them would separate it from the others. After a reload, the safe value is the one in use.
+ */
+static void
+describe_near_miss(StringInfo problems, const Assignment *assignment)
+{
+	const char *meant = zkl_near_miss_of(assignment->name);
+	const char *current = GetConfigOption(meant, false, false);
+	const char *fallback = strcmp(meant, "zklock.root") == 0 ? ZKL_DEFAULT_ROOT : ZKL_DEFAULT_HOSTS;
+
+	begin_problem(problems, assignment, true);
+	appendStringInfo(problems, " resembles %s, which is not set.", meant);
+	if (!pg_is_ascii(assignment->name))
+		appendStringInfoString(problems, " The name contains a byte order mark or another character outside ASCII.");
+	if (strcmp(current, fallback) != 0)
+		appendStringInfo(problems, " This server is using '%s': set %s to that value again, or stop all jobs before changing it on all servers.",
+						 current, meant);
+	else
+		appendStringInfo(problems, " Servers on zklock 1.1 or earlier use '%s' with such a line: remove the line, or stop all jobs before correcting it on all servers.",
+						 fallback);
+}
+
 static ZklCoordinatorKind
 configured_coordinator(List *assignments)
 {
@@ -325,7 +393,11 @@ zkl_config_check(List *assignments, StringInfo problems)
 		const struct config_generic *setting = nearest_setting(assignment->name, &distance);
 		const ErrorData *error;
 
-		if (distance > 0)
+		if (is_harmless(assignments, assignment->name))
+			continue;
+		if (!has_prefix(assignment->name))
+			describe_near_miss(problems, assignment);
+		else if (distance > 0)
 		{
 			/* The value of a name such as zklock.password is a secret. */
 			begin_problem(problems, assignment,
@@ -392,6 +464,43 @@ ends_in_blank(const char *path)
 	return path != NULL && path[0] != '\0' && path[strlen(path) - 1] == ' ';
 }
 
+/* Warn if TLS files are set, but the connection does not use TLS. */
+static void
+warn_about_unused_tls(void)
+{
+	static bool was_unused = false;
+	const char *name = zkl_ssl_ca_file[0] != '\0' ? "zklock.ssl_ca_file" :
+		zkl_ssl_cert_file[0] != '\0' ? "zklock.ssl_cert_file" :
+		zkl_ssl_key_file[0] != '\0' ? "zklock.ssl_key_file" : NULL;
+	bool		unused = name != NULL && zkl_hosts_scheme(zkl_hosts, NULL) != ZKL_SCHEME_ETCDS;
+
+	if (unused && !was_unused)
+		ereport(WARNING,
+				(errmsg("%s has no effect, because zklock.hosts does not begin with etcds://", name),
+				 errdetail("The connection to %s is not encrypted.", zkl_coordinator_name()),
+				 zkl_coordinator_kind() == ZKL_COORDINATOR_ETCD ?
+				 errhint("Use etcds:// in zklock.hosts for TLS, or remove the zklock.ssl_* settings.") :
+				 errhint("The zklock.ssl_* settings apply only to etcd. Remove them.")));
+	was_unused = unused;
+}
+
+/* Warn if the server's commit margin permits no lock. A ZooKeeper server may still raise the timeout. */
+static void
+warn_about_margin(void)
+{
+	static int	checked_margin = 0;
+	ZklTime		timeout = ZKL_MS(zkl_session_timeout_to_ask());
+	ZklTime		longest = timeout - zkl_epsilon(timeout, 0);
+
+	if (zkl_commit_margin != checked_margin && ZKL_MS(zkl_commit_margin) >= longest)
+		ereport(WARNING,
+				(errmsg("zklock.commit_margin (%d ms) is longer than any lease", zkl_commit_margin),
+				 errdetail("With a session timeout of %d ms, a lease lasts less than %d ms, so no lock can be acquired.",
+						   zkl_session_timeout_to_ask(), (int) (longest / 1000)),
+				 errhint("Lower zklock.commit_margin, or raise zklock.session_timeout.")));
+	checked_margin = zkl_commit_margin;
+}
+
 void
 zkl_config_warn_about_suspicious(void)
 {
@@ -424,4 +533,7 @@ zkl_config_warn_about_suspicious(void)
 				 errhint("Stop all jobs before changing the chroot.")));
 	had_blank_chroot = ends_in_blank(plain);
 	pfree(plain);
+
+	warn_about_unused_tls();
+	warn_about_margin();
 }

@@ -27,10 +27,10 @@ extern List *zkl_config_at_start(void);
 /* The assignments of the next start. Returns false if the files cannot be parsed. */
 extern bool zkl_config_at_next_start(List **assignments);
 
-/* Describe each unknown name and each invalid value. The settings must be defined. */
+/* Describe each unknown name, near miss and invalid value. The settings must be defined. */
 extern void zkl_config_check(List *assignments, StringInfo problems);
 
-/* Do the files have a zklock.* name that is not defined? */
+/* Do the files have a zklock.* name that is not defined, or a near miss that selects a default? */
 extern bool zkl_config_has_unknown_name(void);
 
 /* Describe each setting that differs in this process from these assignments, which are valid. */

@@ -289,11 +289,11 @@ zkl_settings_define(void)
 
 	DefineCustomStringVariable("zklock.hosts",
 							   "Sets the ZooKeeper servers or etcd members to connect to.",
-							   "A comma-separated list of host:port, followed by an optional chroot for ZooKeeper, or preceded by etcd:// or etcds:// for etcd. Switching between ZooKeeper and etcd requires a restart.", &zkl_hosts, "127.0.0.1:2181",
+							   "A comma-separated list of host:port, followed by an optional chroot for ZooKeeper, or preceded by etcd:// or etcds:// for etcd. Switching between ZooKeeper and etcd requires a restart.", &zkl_hosts, ZKL_DEFAULT_HOSTS,
 							   PGC_SIGHUP, 0, check_hosts, NULL, NULL);
 	DefineCustomStringVariable("zklock.root",
 							   "Sets the ZooKeeper node or etcd key prefix under which locks are stored.",
-							   "It must be the same on all servers.", &zkl_root, "/zklock",
+							   "It must be the same on all servers.", &zkl_root, ZKL_DEFAULT_ROOT,
 							   PGC_POSTMASTER, 0, check_root, NULL, NULL);
 	DefineCustomStringVariable("zklock.server_name",
 							   "Sets the name that identifies this server to other servers.",

@@ -12,6 +12,9 @@
 
 #include "common/hosts.h"
 
+#define ZKL_DEFAULT_HOSTS	"127.0.0.1:2181"
+#define ZKL_DEFAULT_ROOT	"/zklock"
+
 /* A session shorter than this leaves no room for the lease's margin. */
 #define ZKL_SESSION_TIMEOUT_MIN_MS	4000
 #define ZKL_SESSION_TIMEOUT_MAX_MS	3600000

@@ -34,8 +34,11 @@ find_library(const char *path, ErrorData **error)
 {
 	MemoryContext context = CurrentMemoryContext;
 	const ZklLibrary *volatile library = NULL;
+	bool		exit_on_error = ExitOnAnyError;
 
 	*error = NULL;
+	/* With exit_on_error, the error would end the worker. */
+	ExitOnAnyError = false;
 	PG_TRY();
 	{
 		ZklLibraryFunction function = (ZklLibraryFunction)
@@ -50,6 +53,7 @@ find_library(const char *path, ErrorData **error)
 		FlushErrorState();
 	}
 	PG_END_TRY();
+	ExitOnAnyError = exit_on_error;
 	return library;
 }
 

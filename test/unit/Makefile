@@ -45,6 +45,7 @@ $(BUILD)/test_%: test_%.c $(LINKED) $(HEADERS) Makefile | $(BUILD)
 	$(CC) $(UNIT_CFLAGS) -o $@ $(filter %.c %.o,$^)
 
 $(BUILD)/test_queue: sim_queue.c
+$(BUILD)/test_near_miss: $(SRC)/common/near_miss.c
 $(BUILD)/test_calendar: $(SRC)/backend/job/calendar.c
 
 # With parts that can be taken out.
