@@ -21,6 +21,33 @@
 
 #define TICK_PERIOD		ZKL_MS(1000)
 
+/* While the TLS files are not usable, they are checked again after this many ticks. */
+#define TLS_CHECK_TICKS	2
+
+/* What is wrong with the TLS files; "" = nothing. A process has one coordinator. */
+static char tls_fault[ZKL_ETCD_TEXT_SIZE];
+
+/*
+ * Report TLS files that are not usable. An open connection does not need them, so without this
+ * check a mistake would show only when that connection fails, and would then cost all locks.
+ */
+static void
+check_tls_files(Etcd *etcd)
+{
+	ZklEtcdTlsFiles files = {etcd->files[0], etcd->files[1], etcd->files[2]};
+	char		fault[ZKL_ETCD_TEXT_SIZE];
+	char		text[ZKL_TROUBLE_SIZE] = "";
+
+	if (zkl_hosts_scheme(etcd->hosts, NULL) != ZKL_SCHEME_ETCDS || zkl_etcd_tls_check(&files, fault, sizeof(fault)))
+		fault[0] = '\0';
+	else
+		snprintf(text, sizeof(text), "%s; new connections to etcd fail until this is corrected", fault);
+	if (fault[0] != '\0' && strcmp(fault, tls_fault) != 0)
+		etcd_log(etcd, NULL, "zklock: %s", text);
+	snprintf(tls_fault, sizeof(tls_fault), "%s", fault);
+	etcd_trouble(etcd, ZKL_TROUBLE_TLS_FILES, text);
+}
+
 static void
 tick(Etcd *etcd, ZklTime now)
 {
@@ -28,6 +55,8 @@ tick(Etcd *etcd, ZklTime now)
 		return;
 	etcd->next_tick = now + TICK_PERIOD;
 	etcd->ticks++;
+	if (tls_fault[0] != '\0' && etcd->ticks % TLS_CHECK_TICKS == 0)
+		check_tls_files(etcd);
 	etcd_contenders_tick(etcd);
 	etcd_status_if_due(etcd, now);
 	etcd_sweep_if_due(etcd, now);
@@ -220,6 +249,8 @@ reload(Etcd *etcd, const ZklTarget *target)
 	/* whoever has changed something wants to know what is wrong now */
 	etcd->causes.n = 0;
 	etcd->survey_causes.n = 0;
+	tls_fault[0] = '\0';
+	check_tls_files(etcd);
 	etcd_survey_want(etcd, SURVEY_ANEW);
 	if (!others)
 		return;

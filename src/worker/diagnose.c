@@ -26,6 +26,8 @@
 #define PROBE_PERIOD		ZKL_MS(30000)
 #define PROBE_POLL			ZKL_MS(50)
 
+#define CREDENTIALS_PERIOD	ZKL_MS(2000)
+
 #define CORRECTED_HOSTS_SIZE	2048
 
 static char *hosts = NULL;		/* the zklock.hosts that all below is about */
@@ -37,6 +39,9 @@ static char finding[ZKL_TROUBLE_SIZE];	/* "" = none */
 
 /* When each entry of zk_session.trouble ends by itself; 0 = never. */
 static ZklTime expires_at[ZKL_TROUBLES];
+
+/* When the credentials file is checked again; 0 = it was usable. */
+static ZklTime next_credentials_check;
 
 static bool
 credentials_have_blank(void)
@@ -51,9 +56,34 @@ drop_finding(void)
 	finding[0] = '\0';
 }
 
+/*
+ * Report a credentials file that is not usable. A connection that has logged in does not need it,
+ * so without this check a mistake would show only at the next login.
+ */
+static void
+check_credentials(ZklTime now, bool log)
+{
+	char		line[ZKL_CREDENTIALS_SIZE];
+	char		text[ZKL_TROUBLE_SIZE] = "";
+	const char *wrong = zkl_credentials_file[0] != '\0' ? zkl_credentials_read(zkl_credentials_file, line) : NULL;
+
+	explicit_bzero(line, sizeof(line));
+	if (wrong != NULL)
+		snprintf(text, sizeof(text), "zklock.credentials_file %s", wrong);
+	if (wrong != NULL && log)
+		ereport(LOG,
+				(errmsg("zklock: %s", text),
+				 errdetail("New connections to %s fail until this is corrected.", zkl_coordinator_name())));
+	zkl_trouble_write(ZKL_TROUBLE_CREDENTIALS_FILE, text);
+	next_credentials_check = wrong != NULL ? now + CREDENTIALS_PERIOD : 0;
+}
+
 void
 zkl_diagnose_settings(ZklTime now)
 {
+	/* At the start, the first attempt to connect reports it. */
+	if (hosts != NULL)
+		check_credentials(now, true);
 	if (hosts == NULL && credentials_have_blank())
 		ereport(WARNING,
 				(errmsg("the user name or password in zklock.credentials_file begins or ends with a blank"),
@@ -152,7 +182,11 @@ expire_entries(ZklTime now, ZklTime until)
 ZklTime
 zkl_diagnose_advance(bool connected, ZklTime now)
 {
-	return expire_entries(now, advance_probe(connected, now));
+	ZklTime		until = expire_entries(now, advance_probe(connected, now));
+
+	if (next_credentials_check != 0 && now >= next_credentials_check)
+		check_credentials(now, false);
+	return next_credentials_check != 0 ? Min(until, next_credentials_check) : until;
 }
 
 void
@@ -170,6 +204,8 @@ zkl_diagnose_trouble(const ZklEvent *event, ZklTime now)
 				 "%.160s; the user name or password in zklock.credentials_file begins or ends with a blank", text);
 		text = extended;
 	}
+	if (text[0] != '\0' && event->cause == ZKL_TROUBLE_CREDENTIALS_FILE)
+		next_credentials_check = now + CREDENTIALS_PERIOD;
 	expires_at[event->cause] = event->timeout != 0 ? now + event->timeout : 0;
 	zkl_trouble_write(event->cause, text);
 }

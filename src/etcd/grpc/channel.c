@@ -769,6 +769,18 @@ zkl_etcd_channel_break(ZklEtcdChannel *channel, const char *why)
 	channel->fd = -1;
 }
 
+/*
+ * The peer has closed or reset the connection. etcd with TLS does so, without an alert, when it
+ * receives plain HTTP/2.
+ */
+static void
+break_by_peer(ZklEtcdChannel *channel, const char *why)
+{
+	if (channel->tls == NULL && channel->nfirst == 0)
+		why = "the server closed the connection without sending any data; if it expects TLS, use etcds:// in zklock.hosts";
+	zkl_etcd_channel_break(channel, why);
+}
+
 /* The socket, and TLS: are they through? */
 static bool
 is_open(ZklEtcdChannel *channel)
@@ -918,12 +930,12 @@ zkl_etcd_channel_receive(ZklEtcdChannel *channel)
 				zkl_etcd_channel_flush(channel);
 				return;
 			case ZKL_ETCD_TLS_CLOSED:
-				zkl_etcd_channel_break(channel, channel->state == ZKL_ETCD_CHANNEL_CONNECTING ?
-									   "the server closed the connection without sending any data" :
-									   "the server closed the connection");
+				break_by_peer(channel, channel->state == ZKL_ETCD_CHANNEL_CONNECTING ?
+							  "the server closed the connection without sending any data" :
+							  "the server closed the connection");
 				return;
 			case ZKL_ETCD_TLS_BROKEN:
-				zkl_etcd_channel_break(channel, why);
+				break_by_peer(channel, why);
 				return;
 		}
 	}
@@ -992,7 +1004,7 @@ zkl_etcd_channel_flush(ZklEtcdChannel *channel)
 		}
 		if (result == ZKL_ETCD_TLS_CLOSED || result == ZKL_ETCD_TLS_BROKEN)
 		{
-			zkl_etcd_channel_break(channel, result == ZKL_ETCD_TLS_BROKEN ? why : "the server closed the connection");
+			break_by_peer(channel, result == ZKL_ETCD_TLS_BROKEN ? why : "the server closed the connection");
 			return;
 		}
 

@@ -194,6 +194,18 @@ load_files(SSL_CTX *context, const ZklEtcdTlsFiles *files, char *error, size_t s
 		 load(context, "zklock.ssl_key_file", files->key, true, use_key, error, size));
 }
 
+bool
+zkl_etcd_tls_check(const ZklEtcdTlsFiles *files, char *error, size_t size)
+{
+	SSL_CTX    *context = SSL_CTX_new(TLS_client_method());
+	bool		usable;
+
+	snprintf(error, size, "out of memory");
+	usable = context != NULL && load_files(context, files, error, size);
+	SSL_CTX_free(context);
+	return usable;
+}
+
 /* Who must the peer be? SNI is for names only. */
 static bool
 expect_peer(SSL *ssl, const char *name)

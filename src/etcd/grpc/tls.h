@@ -49,6 +49,9 @@ extern ZklEtcdTls *zkl_etcd_tls_new(int fd, const char *name, const ZklEtcdTlsFi
 									char *error, size_t size);
 extern void zkl_etcd_tls_free(ZklEtcdTls *tls);
 
+/* Could a connection use these files now? Returns false, with what is wrong in "error". */
+extern bool zkl_etcd_tls_check(const ZklEtcdTlsFiles *files, char *error, size_t size);
+
 /* The handshake; OK when it is over, and the peer speaks HTTP/2. */
 extern ZklEtcdTlsResult zkl_etcd_tls_handshake(ZklEtcdTls *tls);
 
