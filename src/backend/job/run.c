@@ -314,8 +314,7 @@ run_without_target(Run *run)
 	SPI_commit();
 	zkl_command_execute(&run->command, run->plan.tick);
 	SPI_commit();
-	if (run->retry)
-		zkl_tick_complete(claim);
+	zkl_tick_complete(claim);
 	run->done = run->plan.tick;
 	return true;
 }

@@ -38,6 +38,7 @@
 #include "backend/inquire.h"
 #include "backend/lock/acquire.h"
 #include "backend/lock/release.h"
+#include "backend/lock/standby.h"
 #include "backend/lock/ticks.h"
 #include "backend/messages.h"
 #include "backend/preconditions.h"
@@ -82,6 +83,8 @@ typedef struct Claim
 	int64		tick;
 	bool		retry;
 	char		id[ZKL_UUID_SIZE];
+	XLogRecPtr	since;			/* the commits of its work come after this */
+	bool		repeated;		/* retries an unfinished tick */
 } Claim;
 
 static Claim *claims = NULL;	/* in TopMemoryContext */
@@ -389,9 +392,11 @@ raise_overtaken(const Job *job)
 static bool
 write_claim(Attempt *attempt)
 {
-	const Claim *claim = &attempt->claim;
+	Claim	   *claim = &attempt->claim;
 	ZklTicks	ticks = attempt->job.ticks;
 
+	claim->since = zkl_standby_watch();
+	claim->repeated = claim->retry && ticks.has_unfinished;
 	zkl_ticks_claim(&ticks, claim->tick, claim->retry, claim->token, claim->id);
 	sign(&ticks);
 	return write_job(&attempt->job, &ticks);
@@ -531,6 +536,30 @@ refuse_lost_claim(const Job *job, const Claim *claim)
 			 errhint("Release the lock with zk_lock_release.")));
 }
 
+/*
+ * Raises an error if a commit of the tick's work stopped waiting for the synchronous standbys. To
+ * wait again would ignore the cancel that ended the first wait.
+ *
+ * An earlier attempt may have left such a commit too. A repetition that finds the work done writes
+ * nothing, so it has not waited for the standbys yet.
+ */
+static void
+require_replication(const Claim *claim)
+{
+	CHECK_FOR_INTERRUPTS();
+	if (zkl_standby_lacks_commit(claim->since))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("the synchronous standby has not confirmed the work of tick %s of \"%s\"",
+						tick_to_str(claim->tick), zkl_text_for_message(claim->name)),
+				 claim->retry ?
+				 errdetail("The work is committed locally, but a failover could lose it. The tick stays unfinished.") :
+				 errdetail("The work is committed locally, but a failover could lose it. The tick is not repeated."),
+				 errhint("Check the standbys in pg_stat_replication.")));
+	if (claim->repeated)
+		zkl_standby_wait();
+}
+
 /* Note that a tick is done. Without "retry" that was noted when it was claimed. */
 static void
 finish(const Claim *claim)
@@ -581,6 +610,8 @@ zkl_tick_done(PG_FUNCTION_ARGS)
 				 errmsg("zk_tick_done cannot run in a transaction that has written"),
 				 errdetail("A rollback would undo the work but leave the tick marked as done."),
 				 errhint("COMMIT first, and call it in a statement that does not write.")));
+	if (claim.retry)
+		require_replication(&claim);
 	finish(&claim);
 	forget_claims(name);
 	(void) zkl_release(name, zkl_find_backend_hold(name, ZKL_MODE_EXCLUSIVE));
@@ -708,5 +739,7 @@ zkl_tick_claim_as_holder(const char *name, int64 token, TimestampTz tick, bool r
 void
 zkl_tick_complete(const ZklTickClaim *claim)
 {
-	finish(claim);
+	require_replication(claim);
+	if (claim->retry)
+		finish(claim);
 }

@@ -25,7 +25,10 @@ extern void zkl_tick_progress(const char *name, TimestampTz *last, TimestampTz *
  */
 extern ZklTickClaim *zkl_tick_claim_as_holder(const char *name, int64 token, TimestampTz tick, bool retry);
 
-/* Records the tick as done. Its work must be committed. */
+/*
+ * Records the tick as done, unless a claim without retry has done so. Its work must be committed.
+ * Raises 55000 if the synchronous standbys have not confirmed that commit.
+ */
 extern void zkl_tick_complete(const ZklTickClaim *claim);
 
 #endif							/* ZKL_BACKEND_TICKS_H */
