@@ -31,6 +31,7 @@
 #include "backend/functions.h"
 #include "backend/guard/guard.h"
 #include "backend/job/command.h"
+#include "backend/job/present.h"
 #include "backend/job/schedule.h"
 #include "backend/job/target.h"
 #include "backend/lock/acquire.h"
@@ -281,6 +282,13 @@ run_with_target(Run *run)
 		SPI_rollback();
 		return true;
 	}
+	if (run->plan.tick <= run->done)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("the target of job \"%s\" has lost tick %s, which this call committed", run->name,
+						timestamptz_to_str(run->done)),
+				 errhint("Check whether the ticks of the job were reset during this call, or the target failed over.")));
+	zkl_present_confirm_at_commit(run->target, run->name, token, run->plan.tick);
 	zkl_command_execute(&run->command, run->plan.tick);
 	zkl_target_refuse_other_writes(run->target, run->name);
 	SPI_commit();

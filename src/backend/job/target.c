@@ -6,7 +6,8 @@
  * postgres_fdw has one remote transaction for each user mapping. An INSERT into the view presents
  * a token in that transaction, so later writes through the same mapping pass their guards.
  *
- * The queries run with the search path of the caller, so they qualify every name.
+ * The queries run with the search path of the caller, so they qualify every name. The functions of
+ * postgres_fdw are called by OID, because other roles may be able to create functions in its schema.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -14,6 +15,7 @@
  */
 #include "postgres.h"
 
+#include "access/htup_details.h"
 #include "access/xact.h"
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
@@ -22,26 +24,24 @@
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "commands/extension.h"
+#include "executor/executor.h"
 #include "executor/spi.h"
 #include "foreign/foreign.h"
 #include "storage/lmgr.h"
 #include "tcop/pquery.h"
 #include "utils/builtins.h"
+#include "utils/catcache.h"
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
+#include "utils/syscache.h"
 #include "utils/timestamp.h"
+#include "utils/tuplestore.h"
 
-#include "backend/args.h"
-#include "backend/functions.h"
-#include "backend/guard/guard.h"
 #include "backend/job/target.h"
-#include "backend/preconditions.h"
-#include "common/errors.h"
+#include "common/compat.h"
 
 #define IMPORT_HINT \
 	"Import the view zk_fence_remote from the target database with postgres_fdw, and name the foreign table with its schema."
-
-ZKL_SQL_FUNCTION(zkl_fence_present_remote);
 
 static char *
 qualified_name(Oid relation)
@@ -155,10 +155,11 @@ zkl_target_last_tick(Oid target, const char *resource, TimestampTz *tick)
 	return true;
 }
 
-bool
-zkl_target_present(Oid target, const char *resource, int64 token, const TimestampTz *tick)
+/* Inserts "row", a column list and its VALUES. Returns the column "passed". */
+static bool
+insert_row(Oid target, const char *row, const char *resource, int64 token, const TimestampTz *tick)
 {
-	char	   *sql = psprintf("INSERT INTO %s (resource, token, tick) VALUES ($1, $2, $3) RETURNING passed", checked_name(target));
+	char	   *sql = psprintf("INSERT INTO %s %s RETURNING passed", checked_name(target), row);
 	Datum		passed;
 
 	if (!query_value(target, sql, resource, token, tick, &passed))
@@ -169,30 +170,97 @@ zkl_target_present(Oid target, const char *resource, int64 token, const Timestam
 	return DatumGetBool(passed);
 }
 
-static const char *
-schema_of_postgres_fdw(Oid target)
+bool
+zkl_target_present(Oid target, const char *resource, int64 token, const TimestampTz *tick)
 {
-	zkl_target_check(target);
-	return quote_identifier(get_namespace_name(get_func_namespace(handler_of(target))));
+	return insert_row(target, "(resource, token, tick) VALUES ($1, $2, $3)", resource, token, tick);
+}
+
+bool
+zkl_target_present_again(Oid target, const char *resource, int64 token)
+{
+	return insert_row(target, "(resource, token, passed) VALUES ($1, $2, true)", resource, token, NULL);
+}
+
+/* Finds the member of postgres_fdw that has this name, and no argument or one of this type. */
+static Oid
+fdw_function(const char *name, Oid argument)
+{
+	Oid			extension = get_extension_oid("postgres_fdw", false);
+	CatCList   *candidates = SearchSysCacheList1(PROCNAMEARGSNSP, CStringGetDatum(name));
+	Oid			function = InvalidOid;
+
+	for (int i = 0; i < candidates->n_members; i++)
+	{
+		Form_pg_proc form = (Form_pg_proc) GETSTRUCT(&candidates->members[i]->tuple);
+
+		if ((form->pronargs == 0 || (form->pronargs == 1 && form->proargtypes.values[0] == argument)) &&
+			getExtensionOfObject(ProcedureRelationId, form->oid) == extension)
+			function = form->oid;
+	}
+	ReleaseSysCacheList(candidates);
+	if (!OidIsValid(function))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("a job with a target needs version 1.1 or later of the extension postgres_fdw"),
+				 errdetail("The extension has no function %s.", name),
+				 errhint("Run ALTER EXTENSION postgres_fdw UPDATE in this database.")));
+	return function;
+}
+
+/* Returns the rows of postgres_fdw_get_connections(), in the memory of "context". */
+static ReturnSetInfo
+list_connections(ExprContext *context)
+{
+	LOCAL_FCINFO(call, 1);
+	ReturnSetInfo result = {.type = T_ReturnSetInfo, .econtext = context, .allowedModes = SFRM_Materialize};
+	FmgrInfo	function;
+
+	fmgr_info(fdw_function("postgres_fdw_get_connections", BOOLOID), &function);
+	InitFunctionCallInfoData(*call, &function, function.fn_nargs, InvalidOid, NULL, (Node *) &result);
+
+	/* Version 1.2 has the argument check_conn. */
+	call->args[0].value = BoolGetDatum(false);
+	call->args[0].isnull = false;
+	(void) FunctionCallInvoke(call);
+	if (result.returnMode != SFRM_Materialize || result.setResult == NULL)
+		elog(ERROR, "postgres_fdw_get_connections did not return a materialized set");
+	return result;
 }
 
 int64
 zkl_target_connections(Oid target)
 {
-	char	   *sql = psprintf("SELECT pg_catalog.count(*) FROM %s.postgres_fdw_get_connections() WHERE server_name OPERATOR(pg_catalog.=) $1",
-							   schema_of_postgres_fdw(target));
-	Datum		count;
+	ExprContext *context = CreateStandaloneExprContext();
+	ReturnSetInfo connections;
+	TupleTableSlot *row;
+	const char *server;
+	int64		count = 0;
 
-	return query_value(target, sql, server_of(target)->servername, 0, NULL, &count) ? DatumGetInt64(count) : 0;
+	zkl_target_check(target);
+	server = server_of(target)->servername;
+	connections = list_connections(context);
+	row = MakeSingleTupleTableSlot(connections.setDesc, &TTSOpsMinimalTuple);
+	while (tuplestore_gettupleslot(connections.setResult, true, false, row))
+	{
+		bool		isnull;
+		Datum		server_name = slot_getattr(row, 1, &isnull);
+
+		if (!isnull && strcmp(TextDatumGetCString(server_name), server) == 0)
+			count++;
+	}
+	ExecDropSingleTupleTableSlot(row);
+	tuplestore_end(connections.setResult);
+	FreeExprContext(context, true);
+	return count;
 }
 
 void
 zkl_target_disconnect(Oid target)
 {
-	char	   *sql = psprintf("SELECT %s.postgres_fdw_disconnect($1)", schema_of_postgres_fdw(target));
-	Datum		closed;
-
-	(void) query_value(target, sql, server_of(target)->servername, 0, NULL, &closed);
+	zkl_target_check(target);
+	(void) OidFunctionCall1(fdw_function("postgres_fdw_disconnect", TEXTOID),
+							CStringGetTextDatum(server_of(target)->servername));
 }
 
 /* Would a write to this relation commit apart from the transaction at the server? */
@@ -259,43 +327,4 @@ zkl_target_refuse_other_writes(Oid target, const char *job)
 				 errmsg("job \"%s\" reaches its target through a second user mapping", job),
 				 errdetail("The second remote transaction would not commit together with the tick."),
 				 errhint("Views and SECURITY DEFINER functions use the user mapping of their owner.")));
-}
-
-/* zk_fence_present(target regclass, resource text) returns void */
-Datum
-zkl_fence_present_remote(PG_FUNCTION_ARGS)
-{
-	char		name[ZKL_NAME_MAX + 1];
-	char	   *resource;
-	const ZklHold *hold;
-
-	zkl_refuse_wrong_process();
-	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("%s must not be null", PG_ARGISNULL(0) ? "target" : "resource")));
-	resource = text_to_cstring(PG_GETARG_TEXT_PP(1));
-	zkl_check_resource(resource, name);
-	zkl_target_check(PG_GETARG_OID(0));
-
-	zkl_guard_check();
-	hold = zkl_holds_find(name);
-	if (hold == NULL || hold->state == ZKL_HOLD_RELEASED)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("lock \"%s\" is not held by this backend", resource),
-				 errhint("Acquire it with zk_lock_acquire or zk_xact_lock_acquire first.")));
-	if (!zkl_guard_is_certain(hold))
-		zkl_guard_raise(hold);
-	if (hold->mode == ZKL_MODE_READ)
-		ereport(ERROR,
-				(errcode(ZKL_ERRCODE_FENCING_TOKEN_MISSING),
-				 errmsg("no fencing token for \"%s\"", resource),
-				 errdetail("This backend holds the lock in mode \"read\", in which others may hold it at the same time."),
-				 errhint("Acquire the lock in mode \"exclusive\" or \"write\".")));
-
-	(void) SPI_connect();
-	(void) zkl_target_present(PG_GETARG_OID(0), resource, hold->token, NULL);
-	(void) SPI_finish();
-	PG_RETURN_VOID();
 }

@@ -27,7 +27,16 @@ extern bool zkl_target_last_tick(Oid target, const char *resource, TimestampTz *
  */
 extern bool zkl_target_present(Oid target, const char *resource, int64 token, const TimestampTz *tick);
 
-/* The number of this session's connections to the target: one for each user mapping used. */
+/*
+ * Presents the token once more. Returns false if the remote transaction did not have it yet. A
+ * target of version 1.1 cannot tell, and yields true.
+ */
+extern bool zkl_target_present_again(Oid target, const char *resource, int64 token);
+
+/*
+ * The number of this session's connections to the target: one for each user mapping used. Raises
+ * 55000 if postgres_fdw is older than 1.1.
+ */
 extern int64 zkl_target_connections(Oid target);
 
 /* Closes them. The current transaction must not have used any. */

@@ -1,0 +1,233 @@
+/*-------------------------------------------------------------------------
+ *
+ * present.c
+ *	  Keep a token and a tick in the remote transaction that commits.
+ *
+ * The remote transaction can end while the local one continues, if an error is caught:
+ *
+ * - Before 15.18 and 18.4, postgres_fdw replaces a lost connection inside a local transaction.
+ *	 Later writes then commit in a new remote transaction, which has neither token nor tick.
+ *
+ * - A FETCH sets no remote savepoint, so its error aborts the whole remote transaction. The
+ *	 target answers the COMMIT with ROLLBACK, which postgres_fdw takes for success.
+ *
+ * The backend therefore checks the remote transaction at PRE_COMMIT. That follows the deferred
+ * triggers and the queries of holdable cursors, which can catch errors too. It precedes the remote
+ * COMMIT, because callbacks run in reverse order and postgres_fdw has registered first.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/xact.h"
+#include "executor/spi.h"
+#include "utils/builtins.h"
+#include "utils/guc.h"
+#include "utils/snapmgr.h"
+#include "utils/timestamp.h"
+
+#include "backend/args.h"
+#include "backend/functions.h"
+#include "backend/guard/guard.h"
+#include "backend/job/present.h"
+#include "backend/job/target.h"
+#include "backend/preconditions.h"
+#include "common/compat.h"
+#include "common/errors.h"
+
+/* A token that this transaction has presented in a target. */
+typedef struct Presentation
+{
+	Oid			target;
+	Oid			user;			/* selects the user mapping */
+	char	   *resource;
+	int64		token;
+	TimestampTz tick;			/* taken with it, or DT_NOBEGIN */
+	SubTransactionId subtransaction;
+	uint64		rollbacks;		/* the counter's value at that time */
+} Presentation;
+
+static List *presentations = NIL;	/* oldest first, in TopTransactionContext */
+
+/* Counts aborted subtransactions. No error is caught without one. */
+static uint64 rollbacks = 0;
+
+ZKL_SQL_FUNCTION(zkl_fence_present_remote);
+
+static bool
+has_tick(const Presentation *presentation)
+{
+	TimestampTz recorded;
+
+	return zkl_target_last_tick(presentation->target, presentation->resource, &recorded) &&
+		recorded == presentation->tick;
+}
+
+/*
+ * Raises an error unless the remote transaction still has the token and the tick. The tick alone
+ * proves nothing after a reconnect, because another holder may have committed it.
+ */
+static void
+confirm(const Presentation *presentation)
+{
+	bool		kept = presentation->rollbacks == rollbacks ||
+		zkl_target_present_again(presentation->target, presentation->resource, presentation->token);
+
+	if (presentation->tick != DT_NOBEGIN && !(kept && has_tick(presentation)))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("the transaction in the target of job \"%s\" no longer has tick %s", presentation->resource,
+						timestamptz_to_str(presentation->tick)),
+				 errdetail("The command has caught the loss of the connection to the target, or has changed the recorded tick. Its work is rolled back.")));
+	if (!kept)
+		ereport(ERROR,
+				(errcode(ZKL_ERRCODE_FENCING_TOKEN_MISSING),
+				 errmsg("no fencing token for \"%s\"", presentation->resource),
+				 errdetail("The remote transaction in which the token was presented has ended, and postgres_fdw has started another one."),
+				 errhint("Repeat the whole transaction.")));
+}
+
+/* The role and the settings may have changed since the token was presented. An abort restores them. */
+static void
+confirm_as_presenter(const Presentation *presentation)
+{
+	int			settings = NewGUCNestLevel();
+	bool		read_only = XactReadOnly;
+	Oid			user;
+	int			security;
+
+	GetUserIdAndSecContext(&user, &security);
+	SetUserIdAndSecContext(presentation->user,
+						   security | SECURITY_LOCAL_USERID_CHANGE | SECURITY_RESTRICTED_OPERATION);
+	RestrictSearchPath();
+	XactReadOnly = false;
+	PushActiveSnapshot(GetTransactionSnapshot());
+	(void) SPI_connect();
+	confirm(presentation);
+	(void) SPI_finish();
+	PopActiveSnapshot();
+	XactReadOnly = read_only;
+	AtEOXact_GUC(false, settings);
+	SetUserIdAndSecContext(user, security);
+}
+
+static void
+on_xact(XactEvent event, void *arg)
+{
+	List	   *pending = presentations;
+	ListCell   *cell;
+
+	/* Every event belongs to the end of the transaction. */
+	presentations = NIL;
+	if (event != XACT_EVENT_PRE_COMMIT)
+		return;
+	foreach(cell, pending)
+	{
+		const Presentation *presentation = lfirst(cell);
+
+		if (presentation->tick != DT_NOBEGIN || presentation->rollbacks != rollbacks)
+			confirm_as_presenter(presentation);
+	}
+}
+
+/* The rollback of a savepoint also withdraws the tokens that were presented after it. */
+static void
+on_subxact(SubXactEvent event, SubTransactionId aborted, SubTransactionId parent, void *arg)
+{
+	if (event != SUBXACT_EVENT_ABORT_SUB)
+		return;
+	rollbacks++;
+	while (presentations != NIL && ((Presentation *) llast(presentations))->subtransaction >= aborted)
+		presentations = list_delete_last(presentations);
+}
+
+void
+zkl_present_confirm_at_commit(Oid target, const char *resource, int64 token, TimestampTz tick)
+{
+	static bool registered = false;
+	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+	Presentation *presentation = palloc(sizeof(Presentation));
+
+	if (!registered)
+	{
+		RegisterXactCallback(on_xact, NULL);
+		RegisterSubXactCallback(on_subxact, NULL);
+		registered = true;
+	}
+	presentation->target = target;
+	presentation->user = GetUserId();
+	presentation->resource = pstrdup(resource);
+	presentation->token = token;
+	presentation->tick = tick;
+	presentation->subtransaction = GetCurrentSubTransactionId();
+	presentation->rollbacks = rollbacks;
+	presentations = lappend(presentations, presentation);
+	MemoryContextSwitchTo(caller);
+}
+
+/* Returns the current user's earlier presentation of this token, or NULL. */
+static const Presentation *
+find_presentation(Oid target, const char *resource, int64 token)
+{
+	ListCell   *cell;
+
+	foreach(cell, presentations)
+	{
+		const Presentation *presentation = lfirst(cell);
+
+		if (presentation->token == token && presentation->target == target && presentation->user == GetUserId() &&
+			strcmp(presentation->resource, resource) == 0)
+			return presentation;
+	}
+	return NULL;
+}
+
+/* zk_fence_present(target regclass, resource text) returns void */
+Datum
+zkl_fence_present_remote(PG_FUNCTION_ARGS)
+{
+	char		name[ZKL_NAME_MAX + 1];
+	char	   *resource;
+	const ZklHold *hold;
+	const Presentation *earlier;
+	int64		token;
+
+	zkl_refuse_wrong_process();
+	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
+		ereport(ERROR,
+				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
+				 errmsg("%s must not be null", PG_ARGISNULL(0) ? "target" : "resource")));
+	resource = text_to_cstring(PG_GETARG_TEXT_PP(1));
+	zkl_check_resource(resource, name);
+	zkl_target_check(PG_GETARG_OID(0));
+
+	zkl_guard_check();
+	hold = zkl_holds_find(name);
+	if (hold == NULL || hold->state == ZKL_HOLD_RELEASED)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("lock \"%s\" is not held by this backend", resource),
+				 errhint("Acquire it with zk_lock_acquire or zk_xact_lock_acquire first.")));
+	if (!zkl_guard_is_certain(hold))
+		zkl_guard_raise(hold);
+	if (hold->mode == ZKL_MODE_READ)
+		ereport(ERROR,
+				(errcode(ZKL_ERRCODE_FENCING_TOKEN_MISSING),
+				 errmsg("no fencing token for \"%s\"", resource),
+				 errdetail("This backend holds the lock in mode \"read\", in which others may hold it at the same time."),
+				 errhint("Acquire the lock in mode \"exclusive\" or \"write\".")));
+
+	token = hold->token;
+	earlier = find_presentation(PG_GETARG_OID(0), resource, token);
+	(void) SPI_connect();
+	if (earlier != NULL && earlier->rollbacks != rollbacks)
+		confirm(earlier);
+	else
+		(void) zkl_target_present(PG_GETARG_OID(0), resource, token, NULL);
+	(void) SPI_finish();
+	if (earlier == NULL)
+		zkl_present_confirm_at_commit(PG_GETARG_OID(0), resource, token, DT_NOBEGIN);
+	PG_RETURN_VOID();
+}
