@@ -336,7 +336,7 @@ run_round(Run *run)
 
 	CHECK_FOR_INTERRUPTS();
 	(void) SPI_connect_ext(SPI_OPT_NONATOMIC);
-	SPI_commit();
+	zkl_procedure_commit_as_caller("zk_job_run");
 	PG_TRY();
 	{
 		more = OidIsValid(run->target) ? run_with_target(run) : run_without_target(run);

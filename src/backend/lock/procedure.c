@@ -206,6 +206,23 @@ zkl_procedure_check_commit(FunctionCallInfo fcinfo, const char *procedure, const
 	refuse_to_commit(fcinfo, procedure, function);
 }
 
+/* The commit itself shows whether the role outlives it. The caller cannot catch the error. */
+void
+zkl_procedure_commit_as_caller(const char *procedure)
+{
+	Oid			user = GetUserId();
+	Oid			session_user = GetSessionUserId();
+
+	SPI_commit();
+	if (GetUserId() != user || GetSessionUserId() != session_user)
+		ereport(ERROR,
+				(errcode(ERRCODE_ACTIVE_SQL_TRANSACTION),
+				 errmsg("%s cannot run under a role that is set only for the current transaction", procedure),
+				 errdetail("The procedure commits the current transaction, and would continue as role \"%s\".",
+						   GetUserNameFromId(GetUserId(), false)),
+				 errhint("Use SET ROLE or SET SESSION AUTHORIZATION without LOCAL.")));
+}
+
 void
 zkl_procedure_commit(FunctionCallInfo fcinfo, const char *procedure, const char *function)
 {

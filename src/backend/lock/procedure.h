@@ -23,6 +23,12 @@ extern void zkl_procedure_commit(FunctionCallInfo fcinfo, const char *procedure,
 /* Raises the same 25001, but does not commit. "function" is NULL for a procedure that does not wait. */
 extern void zkl_procedure_check_commit(FunctionCallInfo fcinfo, const char *procedure, const char *function);
 
+/*
+ * For a procedure that runs the caller's code: commits in a nonatomic SPI connection, after that
+ * check. Raises 25001 if the commit ends the caller's role, as after SET LOCAL ROLE.
+ */
+extern void zkl_procedure_commit_as_caller(const char *procedure);
+
 /* The result of a procedure whose only output is a number. */
 extern Datum zkl_procedure_result(FunctionCallInfo fcinfo, int64 number);
 
