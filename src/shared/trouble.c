@@ -37,16 +37,6 @@ zkl_trouble_clear(uint32 causes)
 			zkl_text_write(&zkl_shared->trouble[cause], "");
 }
 
-/* Copy the first entry. Returns false if there is none. */
-bool
-zkl_trouble_read(char buf[ZKL_TROUBLE_SIZE])
-{
-	for (int cause = 0; cause < ZKL_TROUBLES; cause++)
-		if (zkl_text_read(&zkl_shared->trouble[cause], buf))
-			return true;
-	return false;
-}
-
 /* Returns all entries, separated by semicolons and palloc'd, or NULL if there is none. */
 char *
 zkl_trouble_text(void)
