@@ -105,7 +105,7 @@ is(entries('harmless'), 1, 'that work is committed');
 
 # After the reconnect, the target shows the planned tick, but another holder has committed it.
 my ($tick) = $session->query(call_job('clock', 'SELECT 1', $target)) =~ /\Adone\|(.*)/;
-foreach my $case ([ 'newer', 1, after_reconnect('ZK002') ])
+foreach my $case ([ 'newer', 1, after_reconnect('ZK002') ], [ 'older', -1, $lost ])
 {
 	my ($job, $offset, $error) = @$case;
 	like(
@@ -132,6 +132,8 @@ foreach my $write (q{SELECT hang_up(); %s; SELECT add('r')}, q{SELECT hang_up();
 		after_reconnect('ZK002'), "no write commits after that of a newer holder: $write");
 	$remote->query(q{SELECT zk_fence_reset('r')});
 }
+like($session->query("$begin; SELECT add('r'), hang_up(); $_; SELECT add('r'); COMMIT"), after_reconnect('ZK004'), "half a transaction does not commit: $_")
+  foreach 'SELECT 1', $present;
 like($session->query("$begin; SELECT add('r'), fail_fetch(); COMMIT"), qr/ERROR:  25P02/, 'an aborted remote transaction fails the commit');
 is(entries('r'), 0, 'none of them has committed');
 unlike($session->query("$begin; SELECT fail_query(); $present; SELECT add('r'); SET LOCAL ROLE stranger; COMMIT"), qr/ERROR/,

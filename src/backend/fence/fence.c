@@ -774,6 +774,14 @@ zkl_token_argument(FunctionCallInfo fcinfo, int argno, const char *resource)
 	return PG_GETARG_INT64(argno);
 }
 
+bool
+zkl_fence_is_presented(const char *resource, int64 token)
+{
+	const Pass *known = find_pass(resource);
+
+	return known != NULL && known->presented == token;
+}
+
 void
 zkl_fence_present(Oid function, const char *resource, int64 token)
 {

@@ -28,4 +28,7 @@ extern PGDLLEXPORT Datum zkl_fence_check(PG_FUNCTION_ARGS);
 extern PGDLLEXPORT Datum zkl_fence_guard(PG_FUNCTION_ARGS);
 extern PGDLLEXPORT Datum zkl_fence_reset(PG_FUNCTION_ARGS);
 
+/* Has this transaction presented the token, in a savepoint that was not rolled back? */
+extern bool zkl_fence_is_presented(const char *resource, int64 token);
+
 #endif							/* ZKL_FENCE_H */

@@ -7,6 +7,9 @@
  * INSERT into a call of zk_fence_check, or of zk_fence_once if the row has a tick. The privilege
  * to execute these functions decides who may present a token.
  *
+ * A row without a tick and with passed = true also asks whether this transaction has presented the
+ * token before. That is how the sender detects a replaced connection; see job/present.c.
+ *
  * Copyright (c) 2026, zklock developers
  *
  *-------------------------------------------------------------------------
@@ -24,6 +27,7 @@
 #include "utils/rel.h"
 #include "utils/syscache.h"
 
+#include "backend/fence/fence.h"
 #include "backend/functions.h"
 
 enum
@@ -129,8 +133,13 @@ zkl_fence_remote(PG_FUNCTION_ARGS)
 	heap_deform_tuple(trigger->tg_trigtuple, desc, values, nulls);
 	if (nulls[COLUMN_TICK])
 	{
+		bool		again = !nulls[COLUMN_PASSED] && DatumGetBool(values[COLUMN_PASSED]) &&
+			!nulls[COLUMN_RESOURCE] && !nulls[COLUMN_TOKEN];
+		bool		passed = !again ||
+			zkl_fence_is_presented(TextDatumGetCString(values[COLUMN_RESOURCE]), DatumGetInt64(values[COLUMN_TOKEN]));
+
 		(void) invoke(&fence_check, fcinfo->flinfo->fn_oid, values, nulls);
-		values[COLUMN_PASSED] = BoolGetDatum(true);
+		values[COLUMN_PASSED] = BoolGetDatum(passed);
 	}
 	else
 		values[COLUMN_PASSED] = invoke(&fence_once, fcinfo->flinfo->fn_oid, values, nulls);
