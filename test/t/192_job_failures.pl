@@ -62,7 +62,8 @@ foreach my $mode (sort keys %modes)
 }
 
 # The holder fails during the remote COMMIT, which still succeeds. The successor waits behind it at
-# the fence, gets a serialization failure, and then finds the tick done.
+# the fence, gets a serialization failure, and then finds the tick done. That failure is expected, so
+# exit_on_error does not apply to it.
 foreach my $fault (qw(terminated deleted))
 {
 	my $job = "commit/$fault";
@@ -74,12 +75,14 @@ foreach my $fault (qw(terminated deleted))
 	$fault eq 'terminated' ? terminate() : lose($zk, $job);
 	like($session->wait, qr/57P01|ZK001/, "$job: the holder reports an error");
 	ok(defined nodes_become($zk, $job, 0, 30), "$job: the lock is free");
+	$next->query('SET exit_on_error = ' . ($fault eq 'deleted' ? 'on' : 'off'));
 	$next->send($call);
 	wait_for_waiter($ledger, 2) or die 'the successor does not wait';
 	$remote->query('SELECT pg_advisory_unlock(1)');
 	is($next->wait, 'not due|', "$job: the successor finds the tick done");
 	like(log_since($ledger, $offset), qr/could not serialize access/, "$job: after a serialization failure");
 	is(entries($job), 1, "$job: the work is committed once");
+	$next->query('RESET exit_on_error');
 	$session = ZkTest::Session->new($node);
 }
 

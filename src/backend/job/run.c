@@ -214,10 +214,12 @@ take_tick_at_target(Run *run, int64 token)
 	MemoryContext context = CurrentMemoryContext;
 	ResourceOwner owner = CurrentResourceOwner;
 	TimestampTz tick = run->plan.tick;
+	bool		exit_on_error = ExitOnAnyError;
 	volatile bool taken = false;
 
 	BeginInternalSubTransaction(NULL);
 	MemoryContextSwitchTo(context);
+	ExitOnAnyError = false;
 	PG_TRY();
 	{
 		taken = zkl_target_present(run->target, run->name, token, &tick);
@@ -229,6 +231,7 @@ take_tick_at_target(Run *run, int64 token)
 	{
 		ErrorData  *error;
 
+		ExitOnAnyError = exit_on_error;
 		MemoryContextSwitchTo(context);
 		error = CopyErrorData();
 		FlushErrorState();
@@ -236,10 +239,16 @@ take_tick_at_target(Run *run, int64 token)
 		MemoryContextSwitchTo(context);
 		CurrentResourceOwner = owner;
 		if (error->sqlerrcode != ERRCODE_T_R_SERIALIZATION_FAILURE || ++run->conflicts > MAX_CONFLICTS)
+		{
+			/* ReThrowError() would not make the error FATAL. */
+			if (exit_on_error)
+				ThrowErrorData(error);
 			ReThrowError(error);
+		}
 		taken = false;
 	}
 	PG_END_TRY();
+	ExitOnAnyError = exit_on_error;
 	MemoryContextSwitchTo(context);
 	CurrentResourceOwner = owner;
 	return taken;
