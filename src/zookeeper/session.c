@@ -861,8 +861,8 @@ note_write(Zk *zk, const ZklOp *op, ZklTime now)
 {
 	if (zk_is_lost_reply(op))
 		return;
-	/* the first one on this connection */
-	if (zk->handshakes != 0)
+	/* the first one on this connection, unless the session is over */
+	if (zk->handshakes != 0 && zk->link == LINK_CONNECTED)
 	{
 		zk_trouble(zk, ZKL_TROUBLE_CONNECTION, "");
 		zk_trouble(zk, ZKL_TROUBLE_LOGIN, "");
