@@ -109,6 +109,8 @@ SKIP:
 	my $other = PostgreSQL::Test::Cluster->new('b', install_path => $prefix);
 	$other->init;
 	$other->append_conf('postgresql.conf', "shared_preload_libraries = 'zklock'\nzklock.hosts = '$hosts'\nzklock.server_tick_time = 500ms");
+	# The worker must survive the failed load with this setting too.
+	$other->append_conf('postgresql.conf', 'exit_on_error = on');
 	$other->start;
 	sql($other, 'CREATE EXTENSION zklock');
 	ok(defined poll_until(sub { trouble($other) =~ /^library zklock_zookeeper cannot be loaded: is the package postgresql-\d+-zklock-zookeeper installed\?$/ }, 10), 'no library: zk_session says so')
@@ -119,6 +121,7 @@ SKIP:
 	like($stderr, qr/could not reach ZooKeeper for lock "x".*library zklock_zookeeper cannot be loaded/s, 'no library: and who asks for a lock hears it, in time');
 	my $others = sql($other, <<'END');
 SET client_min_messages = warning;
+SET exit_on_error = off;
 CREATE TEMP TABLE outcome (code text);
 DO $$ BEGIN
 	FOR i IN 1 .. (SELECT setting::int + 100 FROM pg_settings WHERE name = 'zklock.max_locks') LOOP

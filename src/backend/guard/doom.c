@@ -143,8 +143,8 @@ what_happened(ZklTime now)
 		case ZKL_LOSS_LAPSED_BEFORE:
 			return pstrdup("The lease had run out in the meantime, so another client may have held the lock. The lease is current again.");
 		case ZKL_LOSS_SHORT:
-			return psprintf("%ld ms of the lease were left, which is too little to commit or to start an irreversible operation.",
-							Max(-ago, 0L));
+			return psprintf("%ld ms of the lease were left, which is too little to commit or to start an irreversible operation; zklock.commit_margin is %d ms.",
+							Max(-ago, 0L), zkl_commit_margin);
 		case ZKL_LOSS_LAPSED:
 		case ZKL_LOSS_NONE:
 			break;

@@ -165,12 +165,43 @@ describe_trouble(void)
 	return psprintf("There is no answer from zklock.hosts (\"%s\").", zkl_text_for_message(zkl_hosts));
 }
 
+/*
+ * Is zklock.commit_margin the reason why a granted lock is not handed out? A small margin stands
+ * in the way only when heartbeats fail, and then the coordinator is the reason.
+ */
+static bool
+margin_is_in_the_way(const Wait *wait, ZklTime now)
+{
+	ZklTime		left = zkl_word_deadline(pg_atomic_read_u64(&zkl_shared->lease)) - now;
+	ZklTime		margin = ZKL_MS(zkl_commit_margin);
+
+	return wait->phase != ZKL_PHASE_WANTED && left > 0 && left <= margin &&
+		margin >= (ZklTime) pg_atomic_read_u64(&zkl_shared->health.timeout) / 4;
+}
+
+static void
+report_margin(int elevel, const Wait *wait, ZklTime now)
+{
+	ZklTime		left = zkl_word_deadline(pg_atomic_read_u64(&zkl_shared->lease)) - now;
+
+	ereport(elevel,
+			(errcode(ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
+			 errmsg("%s cannot be acquired while the lease is shorter than zklock.commit_margin",
+					zkl_lock_label(wait->name)),
+			 errdetail("%ld ms of the lease are left, and zklock.commit_margin is %d ms.",
+					   (long) (Max(left, 0) / 1000), zkl_commit_margin),
+			 errhint("Lower zklock.commit_margin, or raise zklock.session_timeout.")));
+}
+
 static void
 raise_unavailable(Wait *wait)
 {
-	bool		has_lease = zkl_now() < zkl_word_deadline(pg_atomic_read_u64(&zkl_shared->lease));
+	ZklTime		now = zkl_now();
+	bool		has_lease = now < zkl_word_deadline(pg_atomic_read_u64(&zkl_shared->lease));
 
 	count_timeout(wait);
+	if (margin_is_in_the_way(wait, now))
+		report_margin(ERROR, wait, now);
 
 	/*
 	 * With so little time, and a lease, there is no telling whether anything
@@ -477,17 +508,21 @@ static void
 tell_trouble(Wait *wait, ZklTime now)
 {
 	bool		has_lease = now < zkl_word_deadline(pg_atomic_read_u64(&zkl_shared->lease));
+	bool		by_margin = wait->phase == ZKL_PHASE_HELD && margin_is_in_the_way(wait, now);
 
-	if (has_lease)
+	if (has_lease && !by_margin)
 		wait->told_trouble = false;
 	/* to a client that does not read, a message could take for ever */
-	if (has_lease || wait->told_trouble || now < wait->start + ZKL_MS(TROUBLE_AFTER_MS) ||
+	if ((has_lease && !by_margin) || wait->told_trouble || now < wait->start + ZKL_MS(TROUBLE_AFTER_MS) ||
 		!zkl_client_can_hear(0))
 		return;
 	wait->told_trouble = true;
-	ereport(NOTICE,
-			(errmsg("%s cannot be acquired until %s answers", zkl_lock_label(wait->name), zkl_coordinator_name()),
-			 errdetail("%s", describe_trouble())));
+	if (by_margin)
+		report_margin(NOTICE, wait, now);
+	else
+		ereport(NOTICE,
+				(errmsg("%s cannot be acquired until %s answers", zkl_lock_label(wait->name), zkl_coordinator_name()),
+				 errdetail("%s", describe_trouble())));
 }
 
 WaitStep
