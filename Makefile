@@ -46,11 +46,13 @@ files_in = $(wildcard $(1)/$(2)) $(foreach d,$(wildcard $(1)/*/.),$(call files_i
 # objects_of: the objects of the given C files and folders of src/.
 objects_of = $(patsubst $(srcdir)/%.c,%.o,$(sort $(foreach p,$(1:%=$(srcdir)/src/%),$(filter %.c,$(p)) $(call files_in,$(p),*.c))))
 OBJS = $(call objects_of,zklock.c backend common shared worker)
+# Before glibc 2.34, threads and timers have libraries of their own.
+SHLIB_LINK = -pthread -lrt
 
 objs_zookeeper = $(call objects_of,modules/zookeeper.c zookeeper $(pure))
-libs_zookeeper = -lzookeeper_mt
+libs_zookeeper = -lzookeeper_mt -pthread
 objs_etcd = $(call objects_of,modules/etcd.c etcd $(pure))
-libs_etcd = -lnghttp2 -lprotobuf-c -lssl -lcrypto
+libs_etcd = -lnghttp2 -lprotobuf-c -lssl -lcrypto -pthread
 # What a library has of common/, beside zklock.so: all that is pure.
 pure = $(addprefix common/,contender.c events.c hosts.c lockname.c nodedata.c readfile.c resolve.c slew.c)
 objs_run = $(call objects_of,run)
@@ -66,10 +68,11 @@ PGFILEDESC = "zklock - distributed locks on ZooKeeper or etcd"
 
 # Every expected output is a test; name_1.out is an alternative, not a test.
 REGRESS = $(filter-out %_1 %_2, $(sort $(patsubst expected/%.out, %, $(wildcard expected/*.out))))
-REGRESS_OPTS = --load-extension=zklock
+# The tests have names that are not ASCII, so their database must not take the cluster's encoding.
+REGRESS_OPTS = --load-extension=zklock --encoding=UTF8 --no-locale
 
 # THREADED selects the half of zookeeper.h that libzookeeper_mt implements.
-PG_CPPFLAGS = -I$(srcdir)/src -DTHREADED -DZKLOCK_VERSION=\"$(EXTVERSION)\"
+PG_CPPFLAGS = -I$(srcdir)/src -idirafter $(srcdir)/src/port -DTHREADED -DZKLOCK_VERSION=\"$(EXTVERSION)\"
 # assert() is for the files that do not know PostgreSQL's Assert(), and means the same: it is
 # checked where Assert() is, in a build with USE_ASSERT_CHECKING, and in the unit tests.
 ifeq (,$(findstring USE_ASSERT_CHECKING,$(COPT) $(CPPFLAGS) $(CFLAGS) $(PROFILE)))
@@ -87,7 +90,17 @@ PGXS := $(shell $(PG_CONFIG) --pgxs 2>/dev/null)
 ifeq ($(wildcard $(PGXS)),)
 $(error PostgreSQL's server headers are missing: install postgresql-server-dev-NN (NN is the server's major version) or set PG_CONFIG)
 endif
+
+# PGXS names the programs that built PostgreSQL, which need not exist on this machine. Without its clang
+# there is no bitcode, and without its compiler the system's is used.
+exists = $(shell command -v $(firstword $(1) none) 2>/dev/null)
+ifeq (,$(call exists,$(or $(CLANG),$(shell sed -n 's/^CLANG *= *//p' $(dir $(PGXS))../Makefile.global))))
+override with_llvm = no
+endif
 include $(PGXS)
+ifeq (,$(call exists,$(CC)))
+CC = cc
+endif
 
 # PostgreSQL hands the flags of the compiler it was built with (gcc) to clang too;
 # what clang says about them is not about this code.
@@ -96,13 +109,21 @@ override CFLAGS += -Wno-unknown-warning-option -Wno-ignored-optimization-argumen
 endif
 
 # Programs that need what a coordinator needs: whether they can be built tells whether it is there.
-program_zookeeper = '\#include <zookeeper/zookeeper.h>' 'int main(void) { return zoo_state((zhandle_t *) 0); }'
-program_etcd = '\#include <nghttp2/nghttp2.h>' '\#include <openssl/ssl.h>' '\#include <protobuf-c/protobuf-c.h>' \
-	'int main(void) { return !nghttp2_version(0) || !protobuf_c_version() || !TLS_client_method(); }'
-program_run = '\#include <libpq-fe.h>' 'int main(void) { return !PQlibVersion(); }'
-program_compiler = '\#include <stdio.h>' 'int main(void) { return 0; }'
-can_build = $(shell printf '%s\n' $(program_$(1)) | \
-	$(CC) $(CPPFLAGS) -I$(libpq_srcdir) -x c - -o /dev/null $(LDFLAGS) $(libs_$(1)) >/dev/null 2>&1 && echo yes)
+headers_zookeeper = zookeeper/zookeeper.h
+headers_etcd = nghttp2/nghttp2.h openssl/ssl.h protobuf-c/protobuf-c.h
+headers_run = libpq-fe.h
+program_zookeeper = int main(void) { return zoo_state((zhandle_t *) 0); }
+program_etcd = int main(void) { return !nghttp2_version(0) || !protobuf_c_version() || !TLS_client_method(); }
+program_run = int main(void) { return !PQlibVersion(); }
+program_compiler = int main(void) { return 0; }
+# builds: yes if the program $(1) can be built with the headers $(2) and the libraries $(3).
+builds = $(shell echo '$(1)' | $(CC) $(CPPFLAGS) -I$(libpq_srcdir) $(addprefix -include ,stdio.h $(2)) \
+	-x c - -o /dev/null $(LDFLAGS) $(3) >/dev/null 2>&1 && echo yes)
+can_build = $(call builds,$(program_$(1)),$(headers_$(1)),$(libs_$(1)))
+# not_found: the headers and libraries of the parts $(1) that the compiler does not find.
+not_found = $(strip $(foreach p,$(1), \
+	$(foreach h,$(headers_$(p)),$(if $(call builds,$(program_compiler),$(h)),,$(h))) \
+	$(foreach l,$(filter -l%,$(libs_$(p))),$(if $(call builds,$(program_compiler),,$(l)),,$(l:-l%=lib%.so)))))
 
 # The optional parts: the variable that selects each, the file it builds, its name and its Debian packages.
 parts = etcd zookeeper run
@@ -135,9 +156,11 @@ LIBRARIES = $(patsubst %,zklock_%.so,$(COORDINATORS))
 check-parts:
 	$(if $(or $(parts_found),$(call can_build,compiler)),,$(error $(CC) cannot build a C program: install the packages gcc and libc6-dev))
 	$(foreach p,$(filter $(call parts_set_to,yes),$(parts_missing)), \
-		$(error $(switch_$(p))=yes, but the libraries for $(name_$(p)) are missing: install $(packages_$(p))))
+		$(error $(switch_$(p))=yes, but the libraries for $(name_$(p)) are missing: install $(packages_$(p)) \
+			(Debian's names). Not found: $(call not_found,$(p))))
 	$(if $(COORDINATORS),,$(if $(filter-out run,$(parts_missing)), \
-		$(error found the libraries of no coordinator: install $(packages_etcd) for etcd, or $(packages_zookeeper) for ZooKeeper)))
+		$(error found the libraries of no coordinator: install $(packages_etcd) for etcd, or $(packages_zookeeper) for ZooKeeper \
+			(Debian's names). Not found: $(call not_found,$(filter-out run,$(parts_missing))))))
 	@$(foreach p,$(parts_found),echo 'zklock: building with $(name_$(p))';) \
 		$(foreach p,$(parts_missing),echo 'zklock: building without $(name_$(p)), which needs $(packages_$(p))';) \
 		mkdir -p $(sort $(dir $(all_objects) $(objs_run)))

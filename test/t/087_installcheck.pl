@@ -21,7 +21,9 @@ sub installcheck
 }
 
 my $node = PostgreSQL::Test::Cluster->new('a');
-$node->init;
+
+# The tests must not depend on the cluster's encoding.
+$node->init(extra => [qw(--encoding=SQL_ASCII --locale=C)]);
 $node->append_conf('postgresql.conf', "listen_addresses = '127.0.0.1'");
 my ($code, $output) = installcheck($node);
 isnt($code, 0, 'no server: fails');

@@ -84,7 +84,7 @@ foreach my $build (@builds)
 my @failures = (
 	[ [qw(etcd zookeeper)], [], qr/no coordinator: install libnghttp2-dev .* for etcd, or libzookeeper-mt-dev for ZooKeeper/ ],
 	[ ['etcd'], ['WITH_ZOOKEEPER=no'], qr/no coordinator/ ],
-	[ ['etcd'], ['WITH_ETCD=yes'], qr/WITH_ETCD=yes, but .* install libnghttp2-dev/ ],
+	[ ['etcd'], ['WITH_ETCD=yes'], qr/WITH_ETCD=yes, but .* install libnghttp2-dev .* Not found: libnghttp2\.so\. / ],
 	[ ['zookeeper'], ['WITH_ZOOKEEPER=yes'], qr/WITH_ZOOKEEPER=yes, but .* install libzookeeper-mt-dev/ ],
 	[ ['run'], ['WITH_RUN=yes'], qr/WITH_RUN=yes, but .* install libpq-dev/ ],
 	[ [], ['WITH_ETCD=1'], qr/WITH_ETCD must be yes or no/ ],
