@@ -25,10 +25,19 @@ zkl_sudo() {
 	if [ "$(id -u)" = 0 ]; then "$@"; else sudo "$@"; fi
 }
 
+# Succeed unless the chosen PostgreSQL is another than Debian's.
+zkl_debian_server() { [[ ${PGCONFIG:-/usr/lib/postgresql/} = /usr/lib/postgresql/* ]]; }
+
+# Succeed if Debian's packages can be installed. A user with a PostgreSQL from elsewhere is not asked
+# for sudo.
+zkl_can_install() {
+	command -v apt-get >/dev/null || return
+	[ "$(id -u)" = 0 ] || { zkl_debian_server && command -v sudo >/dev/null; }
+}
+
 # zkl_may_install WHAT: go on only if packages can be installed.
 zkl_may_install() {
-	[ "$(id -u)" = 0 ] || command -v sudo >/dev/null ||
-		fail "$1 missing, and can be installed only by root or with sudo, which is not there"
+	zkl_can_install || fail "$1 missing. Packages are installed only on Debian, by root or with sudo"
 }
 
 zkl_installed() {
@@ -42,12 +51,19 @@ zkl_missing() {
 		sed -n 's/^installed //p') || true
 }
 
-# PGCONFIG: what PG_CONFIG says, else the newest installed server, else, after
-# an update of the lists, the newest that the distribution has.
+# PGCONFIG: what PG_CONFIG says, else the pg_config on the PATH if it has a server, else the newest
+# of Debian's installed servers, else, after an update of the lists, the newest that Debian has.
 zkl_choose_postgres() {
-	local newest=
+	local newest='' bin
 	if [ -n "${PG_CONFIG:-}" ]; then
 		PGCONFIG=$(command -v "$PG_CONFIG") || fail "PG_CONFIG=$PG_CONFIG is not there"
+		# The path may be relative, or that of a wrapper such as Debian's /usr/bin/pg_config.
+		bin=$("$PGCONFIG" --bindir) || fail "PG_CONFIG=$PG_CONFIG does not run"
+		[ ! -x "$bin/pg_config" ] || PGCONFIG=$bin/pg_config
+		return
+	fi
+	if bin=$(pg_config --bindir 2>/dev/null) && [ -x "$bin/postgres" ] && [ -x "$bin/pg_config" ]; then
+		PGCONFIG=$bin/pg_config
 		return
 	fi
 	newest=$({ find /usr/lib/postgresql -path '*/bin/postgres' 2>/dev/null || true; } | sort -V | tail -n 1)
@@ -55,7 +71,8 @@ zkl_choose_postgres() {
 		PGCONFIG=${newest%/postgres}/pg_config
 		return
 	fi
-	zkl_may_install "a PostgreSQL server is"
+	zkl_can_install ||
+		fail "a PostgreSQL server is missing: install one, and put its pg_config on the PATH or into PG_CONFIG"
 	zkl_update_lists
 	newest=$({ apt-cache pkgnames postgresql-server-dev- | grep -E -- '-[0-9]+$' || true; } | sort -V | tail -n 1)
 	[ -n "$newest" ] || fail "found no package postgresql-server-dev-NN"
@@ -123,9 +140,8 @@ zkl_install_telling() {
 # as far as it is not there.
 zkl_need_packages() {
 	local major missing=()
-	command -v apt-get >/dev/null ||
-		{ say "this is no Debian: the tools are taken as they are"; zkl_choose_postgres; return; }
 	zkl_choose_postgres
+	zkl_can_install || { say "no packages are installed: the tools are taken as they are"; return; }
 	# default-jre-headless comes with zookeeper; slf4j-simple is what makes it log.
 	local wanted=(gcc libc6-dev make perl libipc-run-perl zookeeper libslf4j-java libzookeeper-mt-dev
 		libnghttp2-dev libpq-dev libprotobuf-c-dev libssl-dev)
@@ -137,7 +153,6 @@ zkl_need_packages() {
 	esac
 	mapfile -t missing < <(zkl_missing "${wanted[@]}" "$@")
 	if [ ${#missing[@]} -gt 0 ]; then
-		zkl_may_install "${missing[*]} $([ ${#missing[@]} = 1 ] && echo is || echo are)"
 		zkl_update_lists
 		say "installing ${missing[*]}"
 		zkl_install "${missing[@]}"
@@ -147,13 +162,13 @@ zkl_need_packages() {
 # Install what makes more tests run, and go on without it: those are skipped, and say so.
 zkl_want_packages() {
 	local p missing=()
-	command -v apt-get >/dev/null || return 0
+	zkl_can_install || return 0
 	mapfile -t missing < <(zkl_missing "$@")
 	[ ${#missing[@]} -gt 0 ] || return 0
 	say "installing ${missing[*]}"
-	(zkl_may_install "packages are" && zkl_update_lists && zkl_install "${missing[@]}") && return
+	(zkl_update_lists && zkl_install "${missing[@]}") && return
 	for p in "${missing[@]}"; do
-		(zkl_may_install "$p is" && zkl_install "$p") || say "without $p: its tests are skipped"
+		(zkl_install "$p") || say "without $p: its tests are skipped"
 	done
 }
 
@@ -196,6 +211,15 @@ zkl_common_dir() {
 	printf '%s\n' "$common"
 }
 
+# zkl_replace_prefix OLD NEW PROGRAM...: replace the directory OLD in the paths of these programs.
+# conda's programs do not find their files relative to their own location. conda builds them for a
+# long placeholder, which it overwrites and pads with NUL bytes. So there is room for another path.
+zkl_replace_prefix() {
+	OLD=$1 NEW=$2 perl -0777 -i -pe '
+		s{\Q$ENV{OLD}\E(/[^\0 ]*)\0+}{length("$ENV{NEW}$1") < length($&) ? pack("a" . length($&), "$ENV{NEW}$1") : $&}ge
+	' "${@:3}"
+}
+
 # zkl_stage_postgres DIR: sets PGBIN, to be put first in PATH, and STAGED, the
 # pg_config for `make install`. Building still takes PGCONFIG: headers stay put.
 zkl_stage_postgres() {
@@ -211,7 +235,11 @@ zkl_stage_postgres() {
 	cp -as "$share/." "$stage${share#"$prefix"}/"
 	cp -as "$lib/." "$stage${lib#"$prefix"}/"
 	# Real copies: a link would lead the server back to where it was installed.
-	cp -aL "$bin/." "$PGBIN/"
+	# The directory can have other programs, such as a compiler, which must stay where they are.
+	find -L "$bin" -maxdepth 1 -type f -regextype posix-extended \
+		-regex '.*/(postgres|psql|pgbench|pg_.*|(init|create|drop|cluster|reindex|vacuum)db|(create|drop)user)' \
+		-exec cp -aL -t "$PGBIN" {} +
+	[ ! -d "$prefix/conda-meta" ] || zkl_replace_prefix "$prefix" "$stage" "$PGBIN"/*
 	[ "$("$STAGED" --sharedir)" = "$stage${share#"$prefix"}" ] ||
 		fail "PostgreSQL's programs cannot be moved to $stage"
 
@@ -223,24 +251,37 @@ zkl_stage_postgres() {
 # and put that first in PATH. Then TAP tests can run, and whatever else uses PostgreSQL's test
 # modules.
 zkl_prepare_tests() {
-	local pgxs
 	zkl_stage_postgres "$ZKLOCK_WORK/pg"
 	export PATH=$PGBIN:$PATH PG_CONFIG=$STAGED
 	say "building with $("$PGCONFIG" --version)"
 	zkl_quietly make make -s PG_CONFIG="$PGCONFIG" COPT="${COPT-}"
 	zkl_quietly "make install" make -s PG_CONFIG="$STAGED" install
-	pgxs=$("$PGCONFIG" --pgxs)
-	pgxs=${pgxs%/src/makefiles/pgxs.mk}
-	[ -f "$pgxs/src/test/perl/PostgreSQL/Test/Cluster.pm" ] || fail "this PostgreSQL came without its test modules"
-	zkl_test_environment "$pgxs"
+	zkl_test_environment
 }
 
-# zkl_test_environment PGXS: what PostgreSQL's test modules ask for. PostgreSQL 15 wants TESTDIR, later
+# Print the directory that has PostgreSQL's makefiles and test programs.
+zkl_pgxs() { "$PGCONFIG" --pgxs | sed 's,/src/makefiles/pgxs.mk$,,'; }
+
+# Print the directory of PostgreSQL's test modules. Some builds, such as conda-forge's, have none. The
+# modules of another version work too, so those of a Debian server serve instead.
+zkl_test_modules() {
+	local directory
+	for directory in "${ZKLOCK_TEST_MODULES:-}" "$(zkl_pgxs)/src/test/perl" /usr/lib/postgresql/{15,16,17,18,19}/lib/pgxs/src/test/perl; do
+		[ ! -f "$directory/PostgreSQL/Test/Cluster.pm" ] || { printf '%s\n' "$directory"; return; }
+	done
+	fail "this PostgreSQL has no test modules: set ZKLOCK_TEST_MODULES to src/test/perl of PostgreSQL's source"
+}
+
+# zkl_test_environment: what PostgreSQL's test modules ask for. PostgreSQL 15 wants TESTDIR, later
 # ones the other two.
 zkl_test_environment() {
+	local modules
+	modules=$(zkl_test_modules)
+	perl -MIPC::Run -e 1 2>/dev/null || fail "the Perl module IPC::Run is missing"
+	PG_REGRESS=$(zkl_pgxs)/src/test/regress/pg_regress
 	mkdir -p tmp_check/log
 	export TESTDIR=$PWD TESTDATADIR=$PWD/tmp_check TESTLOGDIR=$PWD/tmp_check/log
-	export PG_REGRESS=$1/src/test/regress/pg_regress PERL5LIB=$PWD/test/perl:$1/src/test/perl
+	export PG_REGRESS PERL5LIB=$PWD/test/perl:$modules${PERL5LIB:+:$PERL5LIB}
 	export TEMP_CONFIG=$PWD/test/harness/servers.conf
 }
 
@@ -324,7 +365,7 @@ zkl_directory_in_memory() {
 # set, a copy of that checkout is in ZKLOCK_WORK/other. If ZKL_KEPT_BUILDS is set, copies of the archives
 # in that directory are in ZKLOCK_WORK/kept; see builds.sh.
 zkl_go_inside() {
-	local script=$1 as=()
+	local script=$1 as=() user=postgres
 	shift
 	memory=
 	work=$(mktemp -d "${TMPDIR:-/tmp}/zklock-${script##*/}-XXXXXX")
@@ -341,8 +382,9 @@ zkl_go_inside() {
 	fi
 	memory=$(zkl_directory_in_memory)
 	if [ "$(id -u)" = 0 ]; then
-		chown -R postgres: "$work" ${memory:+"$memory"}
-		as=(runuser -u postgres --)
+		id "$user" &>/dev/null || user=nobody
+		chown -R "$user:" "$work" ${memory:+"$memory"}
+		as=(runuser -u "$user" --)
 	fi
 	# In the background, because bash runs a trap only between foreground commands.
 	"${as[@]}" env ZKLOCK_INSIDE=1 ZKLOCK_WORK="$work" TMPDIR="$work/tmp" HOME="$work" \
