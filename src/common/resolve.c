@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * resolve.c
- *	  Host names to numeric addresses, in a thread of its own.
+ *	  Host names to numeric addresses, without blocking. See resolve.h.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -14,6 +14,7 @@
 #include <netinet/in.h>
 #include <pthread.h>
 #include <signal.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -22,27 +23,48 @@
 
 #include "common/hosts.h"
 
-#define ADDRESSES_MAX	63
 #define HOST_SIZE		256
+#define ERROR_SIZE		512
+
+/* A lookup that takes longer is slow: the last known addresses are used meanwhile. */
+#define SLOW_AFTER		ZKL_MS(200)
 
 /* "address:port", for the library, which splits at the last colon and knows no brackets. */
-typedef char AddressText[80];
+typedef char AddressText[ZKL_ADDRESS_SIZE];
 
 typedef struct AddressList
 {
 	int			n;
-	AddressText texts[ADDRESSES_MAX];
+	AddressText texts[ZKL_ADDRESSES_MAX];
 } AddressList;
 
-struct ZklResolution
+/* The outcome of one lookup. */
+typedef struct Lookup
 {
-	pthread_mutex_t mutex;		/* protects all below */
-	int			references;		/* the thread's and the caller's */
-	bool		done;
-	char	   *hosts;
-	char		addresses[sizeof(AddressText) * ADDRESSES_MAX];
-	char		error[512];
-};
+	AddressList addresses;
+	bool		denied;			/* the name servers say that there is no such
+								 * name */
+	char		error[ERROR_SIZE];	/* "" = there are addresses */
+} Lookup;
+
+/* An entry of a list. It lives as long as the process, so a thread can always write to it. */
+typedef struct Name
+{
+	struct Name *next;
+	char		host[HOST_SIZE];
+	char		port[8];
+	bool		numeric;
+	bool		saved;			/* the addresses are an earlier worker's */
+	Lookup		known;			/* the latest outcome, with the last known
+								 * addresses */
+	bool		running;
+	ZklTime		started;
+	Lookup		answer;			/* the thread's, until it sets "answered" */
+	atomic_bool answered;
+} Name;
+
+/* The most recently started comes first. */
+static Name *names;
 
 /*
  * Split off the next host:port of "*cursor", which ends at a comma, a slash or
@@ -93,42 +115,6 @@ next_host(const char **cursor, char host[HOST_SIZE], char port[8])
 	return NULL;
 }
 
-static void
-release(ZklResolution *resolution)
-{
-	bool		last;
-
-	pthread_mutex_lock(&resolution->mutex);
-	last = --resolution->references == 0;
-	pthread_mutex_unlock(&resolution->mutex);
-	if (last)
-	{
-		pthread_mutex_destroy(&resolution->mutex);
-		free(resolution->hosts);
-		free(resolution);
-	}
-}
-
-bool
-zkl_hosts_are_numeric(const char *hosts)
-{
-	const char *cursor = hosts;
-	char		host[HOST_SIZE];
-	char		port[8];
-
-	for (;;)
-	{
-		unsigned char address[16];
-
-		if (next_host(&cursor, host, port) != NULL ||
-			(inet_pton(AF_INET, host, address) != 1 && inet_pton(AF_INET6, host, address) != 1))
-			return false;
-		if (*cursor != ',')
-			return true;
-		cursor++;
-	}
-}
-
 /* Can this machine have a socket of that family at all? */
 static bool
 family_works(int family)
@@ -162,14 +148,13 @@ library_takes(const char *address, const char *port)
 	return rc == 0 || rc == EAI_BADFLAGS || rc == EAI_NODATA || rc == EAI_ADDRFAMILY;
 }
 
-/* Add each address of the host; returns how many, 0 with an error. */
-static int
-resolve_host(const char *host, const char *port, AddressList *addresses, char *error,
-			 size_t error_size)
+/* Look a host up. This blocks. */
+static void
+resolve_host(const char *host, const char *port, Lookup *lookup)
 {
+	AddressList *addresses = &lookup->addresses;
 	struct addrinfo hints;
 	struct addrinfo *list = NULL;
-	int			count = 0;
 	int			rc;
 
 	memset(&hints, 0, sizeof(hints));
@@ -177,8 +162,9 @@ resolve_host(const char *host, const char *port, AddressList *addresses, char *e
 	rc = getaddrinfo(host, port, &hints, &list);
 	if (rc != 0)
 	{
-		snprintf(error, error_size, "could not resolve host \"%s\": %s", host, gai_strerror(rc));
-		return 0;
+		snprintf(lookup->error, ERROR_SIZE, "could not resolve host \"%s\": %s", host, gai_strerror(rc));
+		lookup->denied = rc == EAI_NONAME || rc == EAI_NODATA;
+		return;
 	}
 	for (struct addrinfo *ai = list; ai != NULL; ai = ai->ai_next)
 	{
@@ -189,15 +175,13 @@ resolve_host(const char *host, const char *port, AddressList *addresses, char *e
 			strlen(text) + strlen(port) + 2 > sizeof(AddressText) ||
 			!family_works(ai->ai_family) || !library_takes(text, port))
 			continue;
-		if (addresses->n == ADDRESSES_MAX)
+		if (addresses->n == ZKL_ADDRESSES_MAX)
 			break;
 		snprintf(addresses->texts[addresses->n++], sizeof(AddressText), "%.64s:%s", text, port);
-		count++;
 	}
 	freeaddrinfo(list);
-	if (count == 0)
-		snprintf(error, error_size, "host \"%s\" has no address that this machine can use", host);
-	return count;
+	if (addresses->n == 0)
+		snprintf(lookup->error, ERROR_SIZE, "host \"%s\" has no address that this machine can use", host);
 }
 
 static int
@@ -230,94 +214,203 @@ write_addresses(AddressList *addresses, char *to)
 static void *
 resolve_main(void *arg)
 {
-	ZklResolution *resolution = arg;
-	AddressList *addresses = calloc(1, sizeof(AddressList));
-	char		error[sizeof(resolution->error)] = "out of memory";
-	const char *cursor = resolution->hosts;
-	int			count = 0;
+	Name	   *name = arg;
 
-	while (addresses != NULL)
-	{
-		char		host[HOST_SIZE];
-		char		port[8];
-
-		if (next_host(&cursor, host, port) != NULL)
-			break;
-		/* one name that is not found need not stop the others */
-		count += resolve_host(host, port, addresses, error, sizeof(error));
-		if (*cursor != ',')
-			break;
-		cursor++;
-	}
-
-	pthread_mutex_lock(&resolution->mutex);
-	if (count > 0)
-		write_addresses(addresses, resolution->addresses);
-	else
-		memcpy(resolution->error, error, sizeof(error));
-	resolution->done = true;
-	pthread_mutex_unlock(&resolution->mutex);
-	free(addresses);
-	release(resolution);
+	resolve_host(name->host, name->port, &name->answer);
+	atomic_store(&name->answered, true);
 	return NULL;
 }
 
-ZklResolution *
-zkl_resolve_start(const char *hosts)
+uint32_t
+zkl_host_hash(const char *text)
 {
-	ZklResolution *resolution = calloc(1, sizeof(*resolution));
-	pthread_t	thread;
-	pthread_attr_t attr;
-	sigset_t	all,
-				old;
-	int			rc;
+	uint32_t	hash = 2166136261U; /* FNV-1a */
 
-	if (resolution == NULL)
-		return NULL;
-	pthread_mutex_init(&resolution->mutex, NULL);
-	resolution->references = 2;
-	resolution->hosts = strdup(hosts);
-	if (resolution->hosts == NULL)
-	{
-		free(resolution);
-		return NULL;
-	}
-
-	pthread_attr_init(&attr);
-	pthread_attr_setdetachstate(&attr, PTHREAD_CREATE_DETACHED);
-	sigfillset(&all);
-	pthread_sigmask(SIG_SETMASK, &all, &old);
-	rc = pthread_create(&thread, &attr, resolve_main, resolution);
-	pthread_sigmask(SIG_SETMASK, &old, NULL);
-	pthread_attr_destroy(&attr);
-	if (rc != 0)
-	{
-		free(resolution->hosts);
-		free(resolution);
-		return NULL;
-	}
-	return resolution;
+	for (const char *p = text; *p != '\0'; p++)
+		hash = (hash ^ (unsigned char) *p) * 16777619U;
+	return hash != 0 ? hash : 1;
 }
 
-bool
-zkl_resolve_done(ZklResolution *resolution, const char **addresses, const char **error)
+/* Parse a numeric address, and map IPv4 to IPv6. Returns false if the text is none. */
+static bool
+parse_address(const char *text, uint8_t address[16])
 {
-	bool		done;
+	memset(address, 0, 10);
+	memset(address + 10, 0xff, 2);
+	return inet_pton(AF_INET, text, address + 12) == 1 || inet_pton(AF_INET6, text, address) == 1;
+}
 
-	pthread_mutex_lock(&resolution->mutex);
-	done = resolution->done;
-	pthread_mutex_unlock(&resolution->mutex);
-	if (done)
+static void
+load_addresses(Name *name, const ZklSavedAddresses *saved)
+{
+	AddressList *list = &name->known.addresses;
+
+	for (int i = 0; i < ZKL_ADDRESSES_SAVED; i++)
 	{
-		/* the thread writes no more */
-		*addresses = resolution->addresses[0] != '\0' ? resolution->addresses : NULL;
-		*error = resolution->error;
+		struct in6_addr address;
+		char		text[INET6_ADDRSTRLEN];
+		bool		v4;
+
+		if (saved->items[i].name != zkl_host_hash(name->host))
+			continue;
+		memcpy(&address, saved->items[i].address, sizeof(address));
+		v4 = IN6_IS_ADDR_V4MAPPED(&address);
+		if (inet_ntop(v4 ? AF_INET : AF_INET6, address.s6_addr + (v4 ? 12 : 0), text, sizeof(text)) != NULL)
+			snprintf(list->texts[list->n++], sizeof(AddressText), "%s:%s", text, name->port);
 	}
-	return done;
+	name->saved = list->n > 0;
+}
+
+/* Save the first address of each name, then the second, and so on while there is room. */
+static void
+save_addresses(ZklSavedAddresses *saved)
+{
+	ZklSavedAddresses all = {0};
+	int			n = 0;
+
+	for (int k = 0; k < ZKL_ADDRESSES_SAVED; k++)
+		for (const Name *name = names; name != NULL && n < ZKL_ADDRESSES_SAVED; name = name->next)
+		{
+			AddressText text;
+
+			if (name->numeric || k >= name->known.addresses.n)
+				continue;
+			memcpy(text, name->known.addresses.texts[k], sizeof(text));
+			*strrchr(text, ':') = '\0';
+			if (parse_address(text, all.items[n].address))
+				all.items[n++].name = zkl_host_hash(name->host);
+		}
+	*saved = all;
+}
+
+/* Returns the link to an entry. It points to NULL if the entry is not known. */
+static Name **
+find_name(const char *host, const char *port)
+{
+	Name	  **link = &names;
+
+	while (*link != NULL && (strcmp((*link)->host, host) != 0 || strcmp((*link)->port, port) != 0))
+		link = &(*link)->next;
+	return link;
+}
+
+/* Read the entry at "*cursor" and advance. Returns false at the end of the list. */
+static bool
+next_entry(const char **cursor, char host[HOST_SIZE], char port[8])
+{
+	if (*cursor == NULL || next_host(cursor, host, port) != NULL)
+		return false;
+	*cursor = **cursor == ',' ? *cursor + 1 : NULL;
+	return true;
+}
+
+/* If the lookup has finished, take its outcome. */
+static void
+collect(Name *name)
+{
+	if (!name->running || !atomic_load(&name->answered))
+		return;
+	name->running = false;
+	if (name->answer.addresses.n > 0)
+		name->saved = false;
+	else
+		name->answer.addresses = name->known.addresses;
+	name->known = name->answer;
+}
+
+static void
+start_lookup(Name *name, ZklTime now)
+{
+	pthread_t	thread;
+	sigset_t	all,
+				old;
+
+	memset(&name->answer, 0, sizeof(name->answer));
+	atomic_store(&name->answered, false);
+	name->started = now;
+	sigfillset(&all);
+	pthread_sigmask(SIG_SETMASK, &all, &old);
+	name->running = pthread_create(&thread, NULL, resolve_main, name) == 0;
+	pthread_sigmask(SIG_SETMASK, &old, NULL);
+	if (name->running)
+		pthread_detach(thread);
+	else
+		snprintf(name->known.error, ERROR_SIZE, "could not resolve host \"%s\": could not create a thread", name->host);
 }
 
 void
-zkl_resolve_free(ZklResolution *resolution)
+zkl_resolve_start(const char *hosts, const ZklSavedAddresses *saved, ZklTime now)
 {
-	release(resolution);
+	char		host[HOST_SIZE];
+	char		port[8];
+	uint8_t		address[16];
+
+	while (next_entry(&hosts, host, port))
+	{
+		Name	  **link = find_name(host, port);
+		Name	   *name = *link;
+
+		if (name != NULL)
+			*link = name->next;
+		else
+		{
+			name = calloc(1, sizeof(Name));
+			if (name == NULL)
+				continue;		/* zkl_resolve_result() reports it */
+			memcpy(name->host, host, sizeof(host));
+			memcpy(name->port, port, sizeof(port));
+			name->numeric = parse_address(host, address);
+			load_addresses(name, saved);
+		}
+		name->next = names;
+		names = name;
+		collect(name);
+		if (!name->running && !(name->numeric && name->known.addresses.n > 0))
+			start_lookup(name, now);
+	}
+}
+
+void
+zkl_resolve_result(const char *hosts, ZklSavedAddresses *saved, ZklTime now, ZklResolved *result)
+{
+	AddressList all;
+	char		host[HOST_SIZE];
+	char		port[8];
+	bool		some_resolve = false;
+
+	for (Name *name = names; name != NULL; name = name->next)
+		collect(name);
+	save_addresses(saved);
+	for (const char *cursor = hosts; next_entry(&cursor, host, port);)
+	{
+		const Name *name = *find_name(host, port);
+
+		some_resolve |= name != NULL && !name->numeric && !name->saved &&
+			name->known.addresses.n > 0 && name->known.error[0] == '\0';
+	}
+
+	all.n = 0;
+	result->running = result->wait = result->saved = false;
+	result->error = NULL;
+	for (const char *cursor = hosts; next_entry(&cursor, host, port);)
+	{
+		const Name *name = *find_name(host, port);
+
+		if (name == NULL)
+		{
+			result->error = "out of memory";
+			continue;
+		}
+		result->running |= name->running;
+		result->wait |= name->running && (name->numeric || now - name->started < SLOW_AFTER);
+		result->saved |= name->saved;
+		if (name->known.error[0] != '\0')
+			result->error = name->known.error;
+		if (name->known.denied && some_resolve)
+			continue;
+		for (int k = 0; k < name->known.addresses.n && all.n < ZKL_ADDRESSES_MAX; k++)
+			memcpy(all.texts[all.n++], name->known.addresses.texts[k], sizeof(AddressText));
+	}
+	result->addresses[0] = '\0';
+	write_addresses(&all, result->addresses);
 }

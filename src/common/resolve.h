@@ -1,13 +1,17 @@
 /*-------------------------------------------------------------------------
  *
  * resolve.h
- *	  Host names to numeric addresses, in a thread of its own.
+ *	  Host names to numeric addresses, without blocking.
  *
- * The client library resolves names in its I/O loop, where a resolver that
- * does not answer stops a healthy connection; and the worker's main loop must
- * not block either, or CREATE DATABASE would wait for a name server. So each
- * resolution is a short-lived thread, with all signals blocked, that leaves its
- * result where the main loop finds it. Never includes postgres.h.
+ * ZooKeeper's client library resolves names in its I/O loop, where a resolver that does not
+ * answer stops a healthy connection. The worker's main loop must not block either, or CREATE
+ * DATABASE would wait for a name server. So each lookup is a short-lived thread, with all
+ * signals blocked. Names are looked up in parallel, and a lookup is never abandoned.
+ *
+ * Each name keeps its last known addresses, which are used while a lookup is slow or fails.
+ * The first few are also saved in shared memory, for the next worker.
+ *
+ * For the main thread only. Never includes postgres.h.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -18,27 +22,59 @@
 
 #include <stdbool.h>
 #include <stddef.h>
+#include <stdint.h>
 
-typedef struct ZklResolution ZklResolution;
+#include "common/clock.h"
 
 /* Room for the chroot at the end of a list, with its terminator. */
 #define ZKL_CHROOT_SIZE	1024
 
-/* Are all of them addresses, so that no name server can have another answer? */
-extern bool zkl_hosts_are_numeric(const char *hosts);
+#define ZKL_ADDRESSES_MAX	63
+#define ZKL_ADDRESS_SIZE	80
+#define ZKL_ADDRESSES_SAVED	9
 
-/* Begin; NULL when there is no memory or no thread to be had. */
-extern ZklResolution *zkl_resolve_start(const char *hosts);
+/* Starts as all zeroes. */
+typedef struct ZklSavedAddresses
+{
+	struct
+	{
+		uint32_t	name;		/* hash of the host name; 0 = unused */
+		uint8_t		address[16];	/* IPv6, or IPv4 mapped to it */
+	}			items[ZKL_ADDRESSES_SAVED];
+} ZklSavedAddresses;
+
+typedef struct ZklResolved
+{
+	bool		running;		/* a lookup has not finished */
+	bool		wait;			/* it has only just begun, so fresh addresses
+								 * are worth waiting for */
+	bool		saved;			/* some addresses are an earlier worker's, and
+								 * may be incomplete */
+	const char *error;			/* why the latest lookup of a name failed, or
+								 * NULL; valid until the next call */
+
+	/*
+	 * "address:port,...", or "" if none is known. Each address occurs once,
+	 * but the first is repeated to make their number odd. With an even number
+	 * ZooKeeper's library may skip the only server that is alive.
+	 */
+	char		addresses[ZKL_ADDRESSES_MAX * ZKL_ADDRESS_SIZE];
+} ZklResolved;
+
+/* Returns the hash of a name or an address. It is never 0. */
+extern uint32_t zkl_host_hash(const char *text);
 
 /*
- * Is it done? Then "addresses" points to a list for the client library, without the
- * chroot (each address that it can use once, but an odd number of them: with an even
- * one it may skip the only server that is alive), or is NULL and "error" says what failed. Valid until freed.
+ * Start a lookup for each entry of "host:port,...[/chroot]" that has none running. A numeric
+ * entry is looked up only until that has succeeded.
  */
-extern bool zkl_resolve_done(ZklResolution *resolution, const char **addresses,
-							 const char **error);
+extern void zkl_resolve_start(const char *hosts, const ZklSavedAddresses *saved, ZklTime now);
 
-/* A thread that is still at work frees it when it ends. */
-extern void zkl_resolve_free(ZklResolution *resolution);
+/*
+ * Get what is known of entries that were started, and update "saved". A name that the name
+ * servers deny is left out if another name of "hosts" resolves, because its addresses may belong
+ * to another service by now.
+ */
+extern void zkl_resolve_result(const char *hosts, ZklSavedAddresses *saved, ZklTime now, ZklResolved *result);
 
 #endif							/* ZKL_RESOLVE_H */

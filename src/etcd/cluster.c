@@ -235,7 +235,8 @@ attach(const ZklTarget *target, ZklTime now, bool *goes_on)
 	etcd_arena_init(&etcd->arena, target->host->fail);
 	etcd_contenders_init(etcd);
 	etcd_session_attach(etcd, now, goes_on);
-	etcd_survey_want(etcd, SURVEY_ANEW);
+	etcd_look_up_members(etcd, now);
+	etcd_choice_attach(etcd);
 	return etcd;
 }
 
@@ -248,12 +249,13 @@ reload(Etcd *etcd, const ZklTarget *target)
 	set_target(etcd, target);
 	/* whoever has changed something wants to know what is wrong now */
 	etcd->causes.n = 0;
-	etcd->survey_causes.n = 0;
+	etcd->chooser.causes.n = 0;
 	tls_fault[0] = '\0';
 	check_tls_files(etcd);
 	etcd_survey_want(etcd, SURVEY_ANEW);
 	if (!others)
 		return;
+	etcd_look_up_members(etcd, zkl_now());
 	etcd_next_member(etcd, "zklock.hosts changed", zkl_now());
 	etcd->member = 0;
 	etcd->retry_at = 0;

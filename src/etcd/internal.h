@@ -6,7 +6,9 @@
  *	cluster.c		the functions of coordinator.h, events, log lines
  *	members.c		connections to one member at a time, calls and their answers
  *	auth.c			logins, and the token that goes with each call
- *	survey.c		the cluster that the members in zklock.hosts belong to
+ *	choice.c		the cluster in use, and when it is chosen again
+ *	survey.c		the votes of the members in zklock.hosts
+ *	identity.c		the cluster of one address
  *	session.c		the lease's steps, the session's beginning and end
  *	writes.c		what slots want, batched; looks
  *	contenders.c	slots: one queue machine for each, and the keys that they hold by
@@ -66,6 +68,11 @@
 #define AGAIN_PERIOD		ZKL_MS(100)
 
 #define WATCH_METHOD		"/etcdserverpb.Watch/Watch"
+
+#define SEVERAL_CLUSTERS	"zklock.hosts names members of different etcd clusters"
+
+/* Room for an entry of zklock.hosts. */
+#define MEMBER_NAME_SIZE	(ZKL_HOST_SIZE + ZKL_PORT_SIZE + 4)
 
 #define BESIDE_TOLD			16
 
@@ -175,6 +182,24 @@ typedef struct Place
 								 * session */
 } Place;
 
+#define CHOICE_ADDRESSES	96
+
+/* The cluster in use, see choice.c. */
+typedef struct Choice
+{
+	uint64_t	cluster;		/* its ID; 0 = none */
+	uint32_t	list;			/* hash of the zklock.hosts that it was chosen
+								 * for; 0 = none */
+	bool		confirmed;		/* by a majority; otherwise it is provisional */
+	bool		conflict;		/* no new lock is granted */
+	int			n;
+	struct
+	{
+		uint32_t	hash;
+		bool		stray;		/* in another cluster with the same ID */
+	}			addresses[CHOICE_ADDRESSES];	/* the latest first */
+} Choice;
+
 /*
  * What a session needs to be attached to again, in shared memory that the postmaster
  * keeps when it restarts its children after a crash. Never on disk, so a copy of the
@@ -195,6 +220,9 @@ typedef struct Survivor
 	ZklTime		old_until;
 
 	int64_t		namesake;		/* see namesakes.c; 0 = none */
+
+	Choice		choice;
+	ZklSavedAddresses addresses;
 } Survivor;
 
 _Static_assert(sizeof(Survivor) <= ZKL_SURVIVOR_SIZE, "the survivor does not fit");
@@ -280,9 +308,34 @@ typedef enum LinkState
 typedef enum SurveyReason
 {
 	SURVEY_NONE = 0,
-	SURVEY_CHECK,				/* a member of another cluster has answered */
+	SURVEY_CHECK,				/* only a majority can change the choice */
 	SURVEY_ANEW					/* a start, a reload, the end of a session */
 } SurveyReason;
+
+/* When surveys run, see choice.c. */
+typedef struct Chooser
+{
+	Survey	   *survey;			/* in progress, or NULL */
+	SurveyReason reason;		/* of that one */
+	bool		decided;		/* its result has been acted on */
+	uint64_t	tag;			/* of the chosen cluster in it; 0 = none */
+	SurveyReason wanted;		/* of the next one */
+	ZklTime		due;			/* likewise */
+	ZklTime		earliest;		/* for a repetition */
+	bool		met_stray;		/* since the latest one began */
+	ZklTime		unverified_since;	/* the connection waits for the tag of its
+									 * address; 0 = it does not */
+	ZklCauses	causes;
+} Chooser;
+
+/* What to do with the member of the connection for calls. */
+typedef enum Verdict
+{
+	VERDICT_USE,
+	VERDICT_WAIT,				/* for a survey */
+	VERDICT_NO_CLUSTER,			/* none is chosen */
+	VERDICT_STRAY				/* it is in another one */
+} Verdict;
 
 /* A question of backends, see ZklQuestion. */
 typedef struct Asked
@@ -327,7 +380,7 @@ struct ZklCoordinator
 	int			attempts;		/* to connect, since the latest step of the
 								 * lease; with each round another address of a
 								 * name */
-	ZklResolution *resolution;
+	bool		resolving;		/* this attempt has started its lookup */
 	ZklTime		retry_at;
 	ZklTime		opened_at;		/* when the latest attempt began */
 	ZklTime		silent_since;	/* last answer of the cluster's, or first
@@ -363,16 +416,10 @@ struct ZklCoordinator
 	ZklTime		login_answered;
 	char		user[ZKL_CREDENTIALS_SIZE]; /* of the latest login */
 
-	/* survey.c */
-	Survey	   *survey;			/* in progress, or NULL */
-	SurveyReason survey_wanted;
-	ZklTime		survey_at;		/* the next one starts no earlier */
-	uint64_t	cluster;		/* the one to use; 0 = not decided */
+	/* choice.c */
+	Chooser		chooser;
 	uint64_t	member_cluster; /* of the connection's member; 0 = not asked,
 								 * or no answer yet */
-	char		conflict[ZKL_TROUBLE_SIZE]; /* why no cluster is used; "" = no
-											 * conflict */
-	ZklCauses	survey_causes;
 
 	/* watch_stream.c */
 	ZklTime		watch_heard_at; /* the stream's latest message, or its start */
@@ -527,6 +574,8 @@ extern void etcd_say_refused(Etcd *etcd, const Answer *what);
 extern ZklEtcdChannel *etcd_open_channel(Etcd *etcd, int member, const char *address, char *error,
 										 size_t size);
 extern void etcd_member_name(const Etcd *etcd, int member, char *name, size_t size);
+extern void etcd_look_up_members(Etcd *etcd, ZklTime now);
+extern void etcd_member_addresses(Etcd *etcd, int member, ZklTime now, ZklResolved *resolved);
 extern void etcd_logged_in(Etcd *etcd, ZklTime now);
 
 /* auth.c */
@@ -534,16 +583,15 @@ extern void etcd_login(Etcd *etcd, ZklTime now);
 extern bool etcd_login_may_help(Etcd *etcd, const Call *call, const Answer *answer);
 extern ZklTime etcd_login_until(const Etcd *etcd);
 
-/* survey.c */
+/* choice.c */
+extern void etcd_choice_attach(Etcd *etcd);
+extern void etcd_choice_advance(Etcd *etcd, ZklTime now);
+extern ZklTime etcd_choice_next(const Etcd *etcd, ZklTime now);
+extern Verdict etcd_choice_verdict(Etcd *etcd);
 extern void etcd_survey_want(Etcd *etcd, SurveyReason reason);
 extern bool etcd_survey_is_pending(const Etcd *etcd);
-extern bool etcd_survey_ask(Etcd *etcd, ZklEtcdChannel *channel);
-extern uint64_t etcd_survey_read(Etcd *etcd, const ZklEtcdHeard *heard);
-extern void etcd_survey_identified(Etcd *etcd, uint64_t cluster);
+extern void etcd_survey_identified(Etcd *etcd, uint64_t cluster, ZklTime now);
 extern void etcd_survey_skip(Etcd *etcd);
-extern void etcd_survey_receive(Etcd *etcd);
-extern void etcd_survey_advance(Etcd *etcd, ZklTime now);
-extern ZklTime etcd_survey_next(const Etcd *etcd, ZklTime now);
 
 /* watch_stream.c */
 extern void etcd_watch_stream_advance(Etcd *etcd, ZklTime now);

@@ -13,7 +13,10 @@
  * A member that stops, or a proxy before it, says so first (GOAWAY) and still answers the
  * calls that it has. They may end, for T/4 at most; nothing else is sent meanwhile.
  *
- * A new connection is used only if its member belongs to the cluster that survey.c has chosen.
+ * Each attempt to connect looks the member's name up. While that is slow or fails, the last known
+ * addresses are used.
+ *
+ * A new connection is used only if its member belongs to the cluster that choice.c has chosen.
  * A call that etcd refuses for its token waits for a login (auth.c), and is sent again.
  *
  * Copyright (c) 2026, zklock developers
@@ -26,7 +29,7 @@
 #include <sys/epoll.h>
 #include <unistd.h>
 
-#include "etcd/internal.h"
+#include "etcd/survey.h"
 
 #define TXN				"/etcdserverpb.KV/Txn"
 
@@ -47,7 +50,7 @@ static void open_channel(Etcd *etcd, ZklTime now);
 static void lose_member(Etcd *etcd, const char *why, ZklTime now);
 static void answer(Etcd *etcd, Call *call, const Answer *what, ZklTime now);
 static void identify(Etcd *etcd, ZklTime now);
-static void on_identity(Etcd *etcd, const ZklEtcdHeard *heard);
+static void on_identity(Etcd *etcd, const ZklEtcdHeard *heard, ZklTime now);
 static void check_cluster(Etcd *etcd, ZklTime now);
 
 /* One for the process: it stays the same for ever. */
@@ -72,24 +75,17 @@ stall(const Etcd *etcd)
  * ------------------------------------------------------------------------
  */
 
-static void
-forget_resolution(Etcd *etcd)
-{
-	if (etcd->resolution != NULL)
-		zkl_resolve_free(etcd->resolution);
-	etcd->resolution = NULL;
-}
-
 /* Of a name that stands for several, another one in each round. */
 static void
-choose_address(Etcd *etcd, const char *addresses)
+choose_address(Etcd *etcd, const ZklResolved *resolved)
 {
+	const char *addresses = resolved->addresses;
 	int			n = 1;
 	int			which;
 
 	for (const char *p = addresses; *p != '\0'; p++)
 		n += *p == ',';
-	etcd->only_address = n == 1 && zkl_hosts_members(etcd->hosts) == 1;
+	etcd->only_address = n == 1 && !resolved->saved && zkl_hosts_members(etcd->hosts) == 1;
 	which = etcd->attempts / zkl_hosts_members(etcd->hosts) % n;
 	while (which-- > 0)
 		addresses += strcspn(addresses, ",") + 1;
@@ -106,43 +102,64 @@ etcd_member_name(const Etcd *etcd, int member, char *name, size_t size)
 	snprintf(name, size, strchr(entry.host, ':') != NULL ? "[%s]:%s" : "%s:%s", entry.host, entry.port);
 }
 
-/* Its name is known or an address: begin to connect when it is. */
+/* Start to look up the names of all members, so that slow lookups overlap. */
+void
+etcd_look_up_members(Etcd *etcd, ZklTime now)
+{
+	char		name[MEMBER_NAME_SIZE];
+
+	for (int i = 0; i < zkl_hosts_members(etcd->hosts); i++)
+	{
+		etcd_member_name(etcd, i, name, sizeof(name));
+		zkl_resolve_start(name, &etcd->survivor->addresses, now);
+	}
+}
+
+/* Get what is known of the addresses of an entry of zklock.hosts. */
+void
+etcd_member_addresses(Etcd *etcd, int member, ZklTime now, ZklResolved *resolved)
+{
+	char		name[MEMBER_NAME_SIZE];
+
+	etcd_member_name(etcd, member, name, sizeof(name));
+	zkl_resolve_result(name, &etcd->survivor->addresses, now, resolved);
+}
+
+/* Begin to connect when an address of the member is known. */
 static void
 look_up(Etcd *etcd, ZklTime now)
 {
-	char		text[ZKL_HOST_SIZE + ZKL_PORT_SIZE + 4];
-	const char *addresses;
-	const char *error;
+	char		name[MEMBER_NAME_SIZE];
+	ZklResolved resolved;
 
 	if (now < etcd->retry_at)
 		return;
-	etcd_member_name(etcd, etcd->member, text, sizeof(text));
-	snprintf(etcd->server, sizeof(etcd->server), "%.*s", (int) sizeof(etcd->server) - 1, text);
-	if (etcd->resolution == NULL)
+	if (!etcd->resolving)
 	{
-		etcd->resolution = zkl_resolve_start(text);
+		etcd_member_name(etcd, etcd->member, name, sizeof(name));
+		snprintf(etcd->server, sizeof(etcd->server), "%.*s", (int) sizeof(etcd->server) - 1, name);
+		zkl_resolve_start(name, &etcd->survivor->addresses, now);
+		etcd->resolving = true;
 		etcd->opened_at = now;
-		if (etcd->resolution == NULL)
-			etcd->retry_at = now + ROUND_PERIOD;
-		return;
 	}
-	if (!zkl_resolve_done(etcd->resolution, &addresses, &error))
+	etcd_member_addresses(etcd, etcd->member, now, &resolved);
+	if (resolved.wait && now - etcd->opened_at < stall(etcd))
+		return;
+	if (resolved.addresses[0] != '\0')
 	{
-		if (now - etcd->opened_at >= stall(etcd))
-			lose_member(etcd, "no answer from the name servers yet", now);
-		return;
+		/* if the connection fails, its address may be out of date */
+		if (resolved.error != NULL)
+			etcd_trouble_for(etcd, ZKL_TROUBLE_LOOKUP, resolved.error, etcd->lease.timeout);
+		if (resolved.error != NULL && zkl_cause_is_new(&etcd->causes, resolved.error, now))
+			etcd_log(etcd, "The worker uses the last known addresses.", "zklock: %s", resolved.error);
+		choose_address(etcd, &resolved);
+		open_channel(etcd, now);
 	}
-	if (addresses == NULL)
-	{
-		char		why[ZKL_TROUBLE_SIZE];
-
-		/* lose_member() frees the resolution, which owns the text */
-		snprintf(why, sizeof(why), "%s", error);
-		lose_member(etcd, why, now);
-		return;
-	}
-	choose_address(etcd, addresses);
-	open_channel(etcd, now);
+	else if (resolved.error != NULL)
+		lose_member(etcd, resolved.error, now);
+	/* the lookup goes on; a session has no time to wait for it */
+	else if (etcd->began || now - etcd->opened_at >= stall(etcd))
+		lose_member(etcd, "could not resolve the name: no answer from the name servers yet", now);
 }
 
 /* Start to connect to an address of this entry of zklock.hosts. Returns NULL, with "error", on failure. */
@@ -163,7 +180,7 @@ open_channel(Etcd *etcd, ZklTime now)
 {
 	char		error[ZKL_ETCD_TEXT_SIZE];
 
-	forget_resolution(etcd);
+	etcd->resolving = false;
 	etcd->opened_at = now;
 	etcd->channel = etcd_open_channel(etcd, etcd->member, etcd->address, error, sizeof(error));
 	if (etcd->channel == NULL)
@@ -224,7 +241,7 @@ take_heard(Etcd *etcd, ZklTime now)
 				break;
 			case ZKL_ETCD_HEARD_MESSAGE:
 			case ZKL_ETCD_HEARD_END:
-				on_identity(etcd, &heard);
+				on_identity(etcd, &heard, now);
 				break;
 		}
 	}
@@ -258,7 +275,7 @@ lose_member(Etcd *etcd, const char *why, ZklTime now)
 	etcd_watch_stream_close(etcd);
 	etcd->watch_failures = 0;
 	etcd_trouble(etcd, ZKL_TROUBLE_WATCHES, "");
-	forget_resolution(etcd);
+	etcd->resolving = false;
 	etcd->failing_since = 0;
 	etcd->authenticating = false;
 	etcd->member_cluster = 0;
@@ -296,7 +313,7 @@ etcd_next_member(Etcd *etcd, const char *why, ZklTime now)
 	if (etcd->link != LINK_NONE)
 		lose_member(etcd, why, now);
 	else
-		forget_resolution(etcd);
+		etcd->resolving = false;
 }
 
 /* Until when must it answer a step of the lease's, and what was written, whatever else it answers? */
@@ -362,7 +379,7 @@ etcd_connection_advance(Etcd *etcd, ZklTime now)
 {
 	char		why[ZKL_ETCD_TEXT_SIZE];
 
-	etcd_survey_advance(etcd, now);
+	etcd_choice_advance(etcd, now);
 	check_cluster(etcd, now);
 	if (etcd->link != LINK_NONE && is_useless(etcd, now, why))
 		lose_member(etcd, why, now);
@@ -376,7 +393,7 @@ etcd_connection_advance(Etcd *etcd, ZklTime now)
 ZklTime
 etcd_connection_next(const Etcd *etcd, ZklTime now)
 {
-	ZklTime		at = Min(now + ZKL_MS(1000), etcd_survey_next(etcd, now));
+	ZklTime		at = Min(now + ZKL_MS(1000), etcd_choice_next(etcd, now));
 
 	/* what waits for a token waits for an answer */
 	if (etcd->leaving[0] != '\0' || (etcd->unsent != NULL && !etcd->authenticating))
@@ -384,7 +401,7 @@ etcd_connection_next(const Etcd *etcd, ZklTime now)
 	if (etcd->link == LINK_LEAVING)
 		return etcd->in_flight > 0 ? etcd->leaving_since + stall(etcd) : now;
 	if (etcd->link == LINK_NONE)
-		return Min(at, Max(etcd->retry_at, now + ZKL_MS(etcd->resolution != NULL ? 5 : 0)));
+		return Min(at, Max(etcd->retry_at, now + ZKL_MS(etcd->resolving ? 5 : 0)));
 	if (waits_for_survey(etcd))
 		return at;
 	if (etcd->authenticating)
@@ -422,7 +439,7 @@ etcd_receive(Etcd *etcd)
 	if (etcd->channel != NULL)
 		take_heard(etcd, now);
 	etcd_watch_stream_receive(etcd, now);
-	etcd_survey_receive(etcd);
+	etcd_survey_receive(etcd, etcd->chooser.survey);
 	if (etcd->unsent != NULL && !etcd->authenticating)
 		answer_unsent(etcd, "could not send the request on the connection", now);
 }
@@ -612,6 +629,7 @@ connected(Etcd *etcd, ZklTime now)
 	etcd->failing_since = 0;
 	etcd->silent_since = now;
 	etcd->watch_retry_at = now;
+	etcd_trouble(etcd, ZKL_TROUBLE_LOOKUP, "");
 	etcd_session_connected(etcd);
 }
 
@@ -640,7 +658,7 @@ identify(Etcd *etcd, ZklTime now)
 }
 
 static void
-on_identity(Etcd *etcd, const ZklEtcdHeard *heard)
+on_identity(Etcd *etcd, const ZklEtcdHeard *heard, ZklTime now)
 {
 	uint64_t	cluster = etcd_survey_read(etcd, heard);
 
@@ -648,7 +666,7 @@ on_identity(Etcd *etcd, const ZklEtcdHeard *heard)
 		return;
 	zkl_etcd_channel_stream_cancel(etcd->channel);
 	if (cluster != 0)
-		etcd_survey_identified(etcd, cluster);
+		etcd_survey_identified(etcd, cluster, now);
 	else if (etcd->leaving[0] == '\0')
 		snprintf(etcd->leaving, sizeof(etcd->leaving), "%s",
 				 heard->text[0] != '\0' ? heard->text : "the server does not report its cluster ID");
@@ -660,21 +678,22 @@ check_cluster(Etcd *etcd, ZklTime now)
 {
 	if (etcd->member_cluster == 0 || etcd->leaving[0] != '\0')
 		return;
-	if (etcd->cluster == 0)
+	switch (etcd_choice_verdict(etcd))
 	{
-		/* a new connection waits here while surveys are repeated */
-		if (etcd->link != LINK_IDENTIFYING)
-			lose_member(etcd, "zklock.hosts names members of different etcd clusters", now);
-	}
-	else if (etcd->member_cluster == etcd->cluster)
-	{
-		if (etcd->link == LINK_IDENTIFYING && !etcd_survey_is_pending(etcd))
-			authenticate(etcd, now);
-	}
-	else if (!etcd_survey_is_pending(etcd))
-	{
-		etcd_survey_want(etcd, SURVEY_CHECK);
-		lose_member(etcd, "the member belongs to another etcd cluster", now);
+		case VERDICT_USE:
+			if (etcd->link == LINK_IDENTIFYING)
+				authenticate(etcd, now);
+			break;
+		case VERDICT_WAIT:
+			break;
+		case VERDICT_NO_CLUSTER:
+			/* a new connection waits here while surveys are repeated */
+			if (etcd->link != LINK_IDENTIFYING)
+				lose_member(etcd, SEVERAL_CLUSTERS, now);
+			break;
+		case VERDICT_STRAY:
+			lose_member(etcd, "the member belongs to another etcd cluster", now);
+			break;
 	}
 }
 

@@ -244,9 +244,10 @@ fill_batch(Etcd *etcd, Call *call, EtcdTxn *txn, bool deletions, bool puts, ZklT
 /*
  * While the database is full nobody gets a new key. Before 3.5.33, 3.6.14 and 3.7.1 etcd would take
  * it: it does not count what a nested transaction puts. But whoever set the quota meant it.
+ * Nor is a key created while the choice of the cluster is in conflict (choice.c).
  */
 static void
-refuse_while_full(Etcd *etcd, ZklTime now)
+refuse_new_keys(Etcd *etcd, const char *why, ZklTime now)
 {
 	for (int k = 0; k < etcd->ntodo; k++)
 	{
@@ -255,7 +256,7 @@ refuse_while_full(Etcd *etcd, ZklTime now)
 
 		if (wanted_of(etcd, i, now) != ZKL_ETCD_WANT_CREATE)
 			continue;
-		snprintf(slot->refused, sizeof(slot->refused), "database space exceeded (alarm NOSPACE)");
+		snprintf(slot->refused, sizeof(slot->refused), "%s", why);
 		zkl_etcd_queue_sent(&slot->queue, ZKL_ETCD_WANT_CREATE);
 		zkl_etcd_queue_refused(&slot->queue);
 		etcd_tell(etcd, i);
@@ -579,7 +580,9 @@ etcd_writes_advance(Etcd *etcd, ZklTime now)
 	{
 		send_looks(etcd, now);
 		if (etcd->full)
-			refuse_while_full(etcd, now);
+			refuse_new_keys(etcd, "database space exceeded (alarm NOSPACE)", now);
+		else if (etcd->survivor->choice.conflict)
+			refuse_new_keys(etcd, SEVERAL_CLUSTERS ", and none has a majority", now);
 		while (send_batch(etcd, now))
 			;
 		for (int k = 0; k < etcd->ntodo; k++)

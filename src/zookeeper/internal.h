@@ -164,6 +164,7 @@ typedef struct Survivor
 								 * not known */
 	int64_t		namesake;		/* see namesakes.c */
 	bool		ending;			/* the session is to be ended, and is not yet */
+	ZklSavedAddresses addresses;
 } Survivor;
 
 _Static_assert(sizeof(Survivor) <= ZKL_SURVIVOR_SIZE, "the survivor does not fit");
@@ -222,10 +223,9 @@ struct ZklCoordinator
 	bool		has_connected;	/* the client has: it may remember a zxid */
 	ZklTime		opened_at;
 	ZklTime		retry_at;
-	ZklResolution *resolution;
+	bool		resolving;		/* a lookup's outcome is awaited */
 	ZklTime		next_lookup;
 	ZklTime		last_lookup;
-	bool		slow_lookup;	/* and that is said */
 	ZklComplaint complaint;		/* why there is no connection, in the log */
 	bool		chroot_changed; /* while no worker was there */
 	char		chroot[ZKL_CHROOT_SIZE];	/* in use; the setting's, or the

@@ -628,7 +628,7 @@ take_addresses(Zk *zk, const char *addresses)
 		return;
 	if (zk->addresses != NULL)
 	{
-		snprintf(detail, sizeof(detail), "The addresses were %s and are now %s.", zk->addresses, addresses);
+		snprintf(detail, sizeof(detail), "The addresses were %.1000s and are now %.1000s.", zk->addresses, addresses);
 		zk_log(zk, detail, "zklock: the addresses of zklock.hosts changed");
 		free(zk->addresses);
 	}
@@ -645,48 +645,39 @@ take_addresses(Zk *zk, const char *addresses)
 static void
 look_up_hosts(Zk *zk, ZklTime now)
 {
-	const char *addresses;
-	const char *error;
+	ZklResolved resolved;
 	ZklTime		again = zk->link == LINK_CONNECTED ?
 		Min(Max(zk_patience(zk) / 4, ZKL_MS(2000)), ZKL_MS(15000)) :
 		Min(Max(zk_patience(zk) / 10, RETRY_PERIOD), ZKL_MS(5000));
 
-	if (zk->resolution == NULL)
+	if (now >= zk->next_lookup)
 	{
-		if (now < zk->next_lookup ||
-			(zk->addresses != NULL && zkl_hosts_are_numeric(zk->target.hosts)))
-			return;
-		zk->resolution = zkl_resolve_start(zk->target.hosts);
-		zk->last_lookup = now;
-		zk->next_lookup = now + RETRY_PERIOD;
-		zk->slow_lookup = false;
-		if (zk->resolution == NULL)
-			return;
+		zkl_resolve_start(zk->target.hosts, &zk->survivor->addresses, now);
+		if (!zk->resolving)
+			zk->last_lookup = now;
+		zk->next_lookup = now + (zk->addresses == NULL ? RETRY_PERIOD : again);
+		zk->resolving = true;
 	}
-	if (!zkl_resolve_done(zk->resolution, &addresses, &error))
-	{
-		/* under way for a while; a client has other troubles than this */
-		if (zk->link == LINK_NONE && !zk->slow_lookup && now - zk->last_lookup >= RETRY_PERIOD)
-		{
-			zk->slow_lookup = true;
-			zk_no_connection(zk, ZKL_TROUBLE_LOOKUP, "could not resolve the names in zklock.hosts: no answer from the name servers yet");
-		}
+	if (!zk->resolving)
 		return;
-	}
-	zk->next_lookup = now + (zk->addresses == NULL ? RETRY_PERIOD : again);
-	if (addresses != NULL)
+	zkl_resolve_result(zk->target.hosts, &zk->survivor->addresses, now, &resolved);
+	if (resolved.wait)
+		return;
+	zk->resolving = resolved.running;
+	if (resolved.error != NULL && !resolved.running)
+		zk_debug(zk, "zklock: %s", resolved.error);
+
+	/* a slow name does not hold the others up */
+	if (resolved.addresses[0] != '\0')
 	{
-		take_addresses(zk, addresses);
-		zk_trouble(zk, ZKL_TROUBLE_LOOKUP, "");
+		if (zk->addresses == NULL)
+			zk_trouble(zk, ZKL_TROUBLE_LOOKUP, "");
+		take_addresses(zk, resolved.addresses);
 	}
-	else
-	{
-		if (zk->link == LINK_NONE)
-			zk_no_connection(zk, ZKL_TROUBLE_LOOKUP, error);
-		zk_debug(zk, "zklock: %s", error);
-	}
-	zkl_resolve_free(zk->resolution);
-	zk->resolution = NULL;
+	else if (zk->link == LINK_NONE && resolved.error != NULL)
+		zk_no_connection(zk, ZKL_TROUBLE_LOOKUP, resolved.error);
+	else if (zk->link == LINK_NONE && now - zk->last_lookup >= RETRY_PERIOD)
+		zk_no_connection(zk, ZKL_TROUBLE_LOOKUP, "could not resolve the names in zklock.hosts: no answer from the name servers yet");
 }
 
 /*

@@ -9,6 +9,9 @@
  * numeric addresses among them, is asked of the C library. Only the forms of question
  * that zklock asks are answered: a name, a numeric port, stream sockets.
  *
+ * Among the addresses, "+N" delays the answer by N milliseconds, and "fail" makes it a temporary
+ * failure.
+ *
  * Copyright (c) 2026, zklock developers
  *
  *-------------------------------------------------------------------------
@@ -20,6 +23,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
+#include <unistd.h>
 
 typedef int (*Getaddrinfo) (const char *, const char *, const struct addrinfo *,
 							struct addrinfo **);
@@ -34,6 +38,7 @@ getaddrinfo(const char *node, const char *service, const struct addrinfo *hints,
 	char		line[1024];
 	struct addrinfo *list = NULL;
 	int			known = 0;
+	int			error = EAI_NONAME;
 
 	while (file != NULL && !known && fgets(line, sizeof(line), file) != NULL)
 	{
@@ -48,7 +53,11 @@ getaddrinfo(const char *node, const char *service, const struct addrinfo *hints,
 			struct addrinfo *one;
 			struct addrinfo **end = &list;
 
-			if (real(word, service, hints, &one) != 0)
+			if (word[0] == '+')
+				usleep(1000U * atoi(word + 1));
+			else if (strcmp(word, "fail") == 0)
+				error = EAI_AGAIN;
+			if (word[0] == '+' || error == EAI_AGAIN || real(word, service, hints, &one) != 0)
 				continue;
 			while (*end != NULL)
 				end = &(*end)->ai_next;
@@ -61,5 +70,5 @@ getaddrinfo(const char *node, const char *service, const struct addrinfo *hints,
 	if (!known)
 		return real(node, service, hints, res);
 	*res = list;
-	return list != NULL ? 0 : EAI_NONAME;
+	return list != NULL ? 0 : error;
 }

@@ -9,52 +9,101 @@
  */
 #include "etcd/majority.h"
 
+#include <ctype.h>
+
 #include "check.h"
 
-/* A vote is a character: "?" pending, "-" silent, "!" conflict, or a letter for a cluster. */
+/*
+ * A vote is a character: "?" pending, "-" silent, "!" conflict, or a letter for a cluster. A
+ * capital letter is a firm vote.
+ */
+static ZklEtcdVote
+vote_of(char c)
+{
+	ZklEtcdVote vote = {.kind = c == '?' ? ZKL_ETCD_VOTE_PENDING : c == '-' ? ZKL_ETCD_VOTE_SILENT :
+	c == '!' ? ZKL_ETCD_VOTE_CONFLICT : ZKL_ETCD_VOTE_CLUSTER};
+
+	vote.cluster = vote.kind == ZKL_ETCD_VOTE_CLUSTER ? (uint64_t) tolower(c) : 0;
+	vote.firm = isupper(c) != 0;
+	return vote;
+}
+
 static char
-decide(const char *text, char current)
+decide(const char *text)
 {
 	ZklEtcdVote votes[8] = {0};
 	ZklEtcdVote result;
 	int			n = (int) strlen(text);
 
 	for (int i = 0; i < n; i++)
-	{
-		votes[i].kind = text[i] == '?' ? ZKL_ETCD_VOTE_PENDING : text[i] == '-' ? ZKL_ETCD_VOTE_SILENT :
-			text[i] == '!' ? ZKL_ETCD_VOTE_CONFLICT : ZKL_ETCD_VOTE_CLUSTER;
-		votes[i].cluster = votes[i].kind == ZKL_ETCD_VOTE_CLUSTER ? (uint64_t) text[i] : 0;
-	}
-	result = zkl_etcd_majority(votes, n, (uint64_t) current);
+		votes[i] = vote_of(text[i]);
+	result = zkl_etcd_majority(votes, n);
 	if (result.kind == ZKL_ETCD_VOTE_CLUSTER)
-		return (char) result.cluster;
+		return (char) (result.firm ? toupper((int) result.cluster) : (int) result.cluster);
 	return "?- !"[result.kind];
 }
 
 /* For all lists of five votes: an early result is the one that any later answer gives. */
 static void
-test_results_are_final(char current)
+test_results_are_final(void)
 {
-	static const char kinds[] = "?-!abc";
+	static const char kinds[] = "?-!ABCab";
 	int			changed = 0;
 
-	for (int code = 0; code < 6 * 6 * 6 * 6 * 6; code++)
+	for (int code = 0; code < 8 * 8 * 8 * 8 * 8; code++)
 	{
 		char		votes[6] = "";
 		char		early;
 		char	   *pending;
 
-		for (int i = 0, rest = code; i < 5; i++, rest /= 6)
-			votes[i] = kinds[rest % 6];
-		early = decide(votes, current);
+		for (int i = 0, rest = code; i < 5; i++, rest /= 8)
+			votes[i] = kinds[rest % 8];
+		early = decide(votes);
 		pending = strchr(votes, '?');
-		for (int k = 1; k < 6 && early != '?' && pending != NULL; k++)
+		for (int k = 1; k < 8 && early != '?' && pending != NULL; k++)
 		{
 			*pending = kinds[k];
-			changed += decide(votes, current) != early;
+			changed += decide(votes) != early;
 		}
 	}
 	CHECK_INT(changed, 0, "a late answer does not change a result");
+}
+
+static void
+test_actions(void)
+{
+	/* the state of the cluster in use: Valid, Confirmed, Answers, may Leave */
+	static const struct
+	{
+		const char *state;
+		const char *name;
+		ZklEtcdAction action;
+		char		result;
+	}			cases[] = {
+		{"", "without a cluster, agreeing answers decide", ZKL_ETCD_ADOPT, 'a'},
+		{"", "and a conflict stops the server", ZKL_ETCD_STOP, '!'},
+		{"A", "a changed list keeps nothing", ZKL_ETCD_STOP, '!'},
+		{"VCL", "no answer changes nothing", ZKL_ETCD_RETRY, '-'},
+		{"VC", "a server that is cut off does not move to a stray member", ZKL_ETCD_STAY, 'b'},
+		{"V", "nor from a provisional cluster", ZKL_ETCD_STAY, 'b'},
+		{"VCL", "unless it is reloaded", ZKL_ETCD_ADOPT, 'b'},
+		{"VCA", "the loss of a member does not end the use of a cluster", ZKL_ETCD_KEEP, '!'},
+		{"VCAL", "nor does a reload", ZKL_ETCD_KEEP, '!'},
+		{"VA", "a provisional cluster is kept while the answers agree", ZKL_ETCD_KEEP, 'a'},
+		{"VA", "and grants nothing while they conflict", ZKL_ETCD_SUSPEND, '!'},
+		{"VCA", "a rebuilt cluster takes over with a majority", ZKL_ETCD_ADOPT, 'B'},
+	};
+
+	for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++)
+	{
+		const char *state = cases[i].state;
+		ZklEtcdCurrent current = {
+			.valid = strchr(state, 'V') != NULL, .confirmed = strchr(state, 'C') != NULL,
+			.answers = strchr(state, 'A') != NULL, .may_leave = strchr(state, 'L') != NULL
+		};
+
+		CHECK(zkl_etcd_action(vote_of(cases[i].result), current) == cases[i].action, "%s", cases[i].name);
+	}
 }
 
 int
@@ -63,32 +112,32 @@ main(void)
 	static const struct
 	{
 		const char *votes;
-		char		current;
 		char		result;
 		const char *name;
 	}			cases[] = {
-		{"aaa", 0, 'a', "one cluster"},
-		{"a?a", 0, 'a', "a majority does not wait"},
-		{"baa", 0, 'a', "a stray member is outvoted"},
-		{"a??", 0, '?', "a minority waits"},
-		{"ab?", 0, '?', "a conflict waits for a possible majority"},
-		{"a--", 0, 'a', "the only answer decides"},
-		{"abc", 0, '!', "three clusters"},
-		{"ab-", 0, '!', "a silent member supports none"},
-		{"aabb", 0, '!', "half is no majority"},
-		{"aab--", 0, '!', "most of the answers are no majority of the list"},
-		{"a!", 0, '!', "a name with conflicting addresses is a conflict"},
-		{"a!a", 0, 'a', "which a majority overrides"},
-		{"---", 0, '-', "no answer"},
-		{"", 0, '-', "a name without addresses"},
-		{"--b", 'a', 'a', "a server that is cut off does not move to a stray member"},
-		{"a-b", 'a', 'a', "the loss of a member does not end the use of a cluster"},
-		{"bb?", 'a', 'b', "a rebuilt cluster takes over with a majority"},
+		{"AAA", 'A', "one cluster"},
+		{"A?A", 'A', "a majority does not wait"},
+		{"BAA", 'A', "a stray member is outvoted"},
+		{"A??", '?', "a minority waits"},
+		{"AB?", '?', "a conflict waits for a possible majority"},
+		{"A--", 'a', "the only answer decides provisionally"},
+		{"A-", 'a', "half confirms nothing"},
+		{"ABC", '!', "three clusters"},
+		{"AB-", '!', "a silent member supports none"},
+		{"AABB", '!', "half is no majority"},
+		{"AAB--", '!', "most of the answers are no majority of the list"},
+		{"A!", '!', "a name with conflicting addresses is a conflict"},
+		{"A!A", 'A', "which a majority overrides"},
+		{"a", 'a', "a name of which few addresses answer confirms nothing"},
+		{"aAB", 'a', "but it counts against a stray member"},
+		{"aAA", 'A', "and does not spoil a majority"},
+		{"---", '-', "no answer"},
+		{"", '-', "a name without addresses"},
 	};
 
 	for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++)
-		CHECK(decide(cases[i].votes, cases[i].current) == cases[i].result, "%s", cases[i].name);
-	test_results_are_final(0);
-	test_results_are_final('a');
+		CHECK(decide(cases[i].votes) == cases[i].result, "%s", cases[i].name);
+	test_results_are_final();
+	test_actions();
 	return check_done();
 }

@@ -2908,8 +2908,20 @@ const ProtobufCMessageDescriptor zklock__etcd__lease_time_to_live_request__descr
   (ProtobufCMessageInit) zklock__etcd__lease_time_to_live_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor zklock__etcd__lease_time_to_live_response__field_descriptors[1] =
+static const ProtobufCFieldDescriptor zklock__etcd__lease_time_to_live_response__field_descriptors[2] =
 {
+  {
+    "grantedTTL",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_INT64,
+    0,   /* quantifier_offset */
+    offsetof(Zklock__Etcd__LeaseTimeToLiveResponse, grantedttl),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
   {
     "keys",
     5,
@@ -2924,12 +2936,13 @@ static const ProtobufCFieldDescriptor zklock__etcd__lease_time_to_live_response_
   },
 };
 static const unsigned zklock__etcd__lease_time_to_live_response__field_indices_by_name[] = {
-  0,   /* field[0] = keys */
+  0,   /* field[0] = grantedTTL */
+  1,   /* field[1] = keys */
 };
 static const ProtobufCIntRange zklock__etcd__lease_time_to_live_response__number_ranges[1 + 1] =
 {
-  { 5, 0 },
-  { 0, 1 }
+  { 4, 0 },
+  { 0, 2 }
 };
 const ProtobufCMessageDescriptor zklock__etcd__lease_time_to_live_response__descriptor =
 {
@@ -2939,7 +2952,7 @@ const ProtobufCMessageDescriptor zklock__etcd__lease_time_to_live_response__desc
   "Zklock__Etcd__LeaseTimeToLiveResponse",
   "zklock.etcd",
   sizeof(Zklock__Etcd__LeaseTimeToLiveResponse),
-  1,
+  2,
   zklock__etcd__lease_time_to_live_response__field_descriptors,
   zklock__etcd__lease_time_to_live_response__field_indices_by_name,
   1,  zklock__etcd__lease_time_to_live_response__number_ranges,

@@ -387,12 +387,13 @@ struct  Zklock__Etcd__LeaseTimeToLiveRequest
 struct  Zklock__Etcd__LeaseTimeToLiveResponse
 {
   ProtobufCMessage base;
+  int64_t grantedttl;
   size_t n_keys;
   ProtobufCBinaryData *keys;
 };
 #define ZKLOCK__ETCD__LEASE_TIME_TO_LIVE_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&zklock__etcd__lease_time_to_live_response__descriptor) \
-    , 0,NULL }
+    , 0, 0,NULL }
 
 
 typedef enum {

@@ -1,0 +1,48 @@
+/*-------------------------------------------------------------------------
+ *
+ * identity.h
+ *	  The cluster of one address of zklock.hosts. identity.c explains the queries.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_ETCD_IDENTITY_H
+#define ZKL_ETCD_IDENTITY_H
+
+#include "etcd/internal.h"
+
+/* The response that is awaited. */
+typedef enum IdentityStep
+{
+	IDENTITY_DONE = 0,			/* none; the connection is closed */
+	IDENTITY_CLUSTER,
+	IDENTITY_IDLE,				/* none yet: the tag may still be queried */
+	IDENTITY_GRANT,
+	IDENTITY_READ,
+	IDENTITY_LOGIN
+} IdentityStep;
+
+typedef struct Identity
+{
+	char		address[ZKL_SERVER_SIZE];
+	int			member;			/* its entry in zklock.hosts */
+	IdentityStep step;
+	ZklEtcdChannel *channel;
+	bool		tried_login;
+	int64_t		lease;			/* the survey's */
+	int64_t		ttl;			/* that this address requests for it */
+
+	/* the results; 0 = not known */
+	uint64_t	cluster;
+	uint64_t	tag;
+} Identity;
+
+extern bool etcd_survey_ask(Etcd *etcd, ZklEtcdChannel *channel);
+extern uint64_t etcd_survey_read(Etcd *etcd, const ZklEtcdHeard *heard);
+extern void etcd_identity_start(Etcd *etcd, Identity *identity);
+extern void etcd_identity_query_tag(Etcd *etcd, Identity *identity, int64_t lease, int number);
+extern void etcd_identity_receive(Etcd *etcd, Identity *identity);
+extern void etcd_identity_close(Identity *identity);
+
+#endif							/* ZKL_ETCD_IDENTITY_H */

@@ -1,0 +1,37 @@
+/*-------------------------------------------------------------------------
+ *
+ * survey.h
+ *	  The votes of the members in zklock.hosts. survey.c explains the two rounds.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_ETCD_SURVEY_H
+#define ZKL_ETCD_SURVEY_H
+
+#include "etcd/identity.h"
+#include "etcd/majority.h"
+
+struct Survey
+{
+	ZklEtcdVote by_id;			/* the result of the first round */
+	ZklEtcdVote result;			/* of both; "cluster" is a cluster ID */
+	uint64_t	tag;			/* of the result's addresses; 0 = none has one */
+
+	ZklTime		clusters_until;
+	ZklTime		tags_until;		/* 0 = the second round has not begun */
+	int64_t		lease;			/* see identity.c */
+	int			nmembers;
+	bool		resolving[ZKL_ETCD_MEMBERS_MAX];
+	int			n;
+	Identity	identities[];	/* one for each address */
+};
+
+extern Survey *etcd_survey_start(Etcd *etcd, ZklTime now);
+extern void etcd_survey_receive(Etcd *etcd, Survey *survey);
+extern bool etcd_survey_advance(Etcd *etcd, Survey *survey, ZklTime now);
+extern ZklTime etcd_survey_next(const Etcd *etcd, const Survey *survey, ZklTime now);
+extern void etcd_survey_free(Survey *survey);
+
+#endif							/* ZKL_ETCD_SURVEY_H */
