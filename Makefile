@@ -101,6 +101,12 @@ include $(PGXS)
 ifeq (,$(call exists,$(CC)))
 CC = cc
 endif
+# PostgreSQL 18 uses this warning if its own compiler has it, and gcc has it only since version 14.
+ifneq (,$(filter -Wmissing-variable-declarations,$(CFLAGS)))
+ifeq (,$(shell $(CC) -Wmissing-variable-declarations -E -x c /dev/null 2>/dev/null))
+override CFLAGS := $(filter-out -Wmissing-variable-declarations,$(CFLAGS))
+endif
+endif
 
 # PostgreSQL hands the flags of the compiler it was built with (gcc) to clang too;
 # what clang says about them is not about this code.
