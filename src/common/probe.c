@@ -10,11 +10,11 @@
 #include "common/probe.h"
 
 #include <netdb.h>
-#include <pthread.h>
-#include <signal.h>
 #include <string.h>
 #include <sys/time.h>
 #include <unistd.h>
+
+#include "common/thread.h"
 
 /* A probe tries this many entries, and this many addresses of each. */
 #define ENTRIES_MAX		5
@@ -118,10 +118,6 @@ bool
 zkl_probe_start(const char *hosts)
 {
 	int			n = zkl_hosts_members(hosts);
-	pthread_t	thread;
-	sigset_t	all;
-	sigset_t	old;
-	int			rc;
 
 	if (probe.result == ZKL_PROBE_RUNNING)
 		return false;
@@ -131,15 +127,10 @@ zkl_probe_start(const char *hosts)
 		zkl_hosts_member(hosts, i, &probe.entries[i]);
 	probe.result = ZKL_PROBE_RUNNING;
 
-	sigfillset(&all);
-	pthread_sigmask(SIG_SETMASK, &all, &old);
-	rc = pthread_create(&thread, NULL, probe_main, NULL);
-	pthread_sigmask(SIG_SETMASK, &old, NULL);
-	if (rc == 0)
-		pthread_detach(thread);
-	else
-		probe.result = ZKL_PROBE_NOTHING;
-	return rc == 0;
+	if (zkl_thread_start(probe_main, NULL, NULL))
+		return true;
+	probe.result = ZKL_PROBE_NOTHING;
+	return false;
 }
 
 ZklProbeResult

@@ -12,8 +12,6 @@
 #include <arpa/inet.h>
 #include <netdb.h>
 #include <netinet/in.h>
-#include <pthread.h>
-#include <signal.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -22,6 +20,7 @@
 #include <unistd.h>
 
 #include "common/hosts.h"
+#include "common/thread.h"
 
 #define HOST_SIZE		256
 #define ERROR_SIZE		512
@@ -321,20 +320,11 @@ collect(Name *name)
 static void
 start_lookup(Name *name, ZklTime now)
 {
-	pthread_t	thread;
-	sigset_t	all,
-				old;
-
 	memset(&name->answer, 0, sizeof(name->answer));
 	atomic_store(&name->answered, false);
 	name->started = now;
-	sigfillset(&all);
-	pthread_sigmask(SIG_SETMASK, &all, &old);
-	name->running = pthread_create(&thread, NULL, resolve_main, name) == 0;
-	pthread_sigmask(SIG_SETMASK, &old, NULL);
-	if (name->running)
-		pthread_detach(thread);
-	else
+	name->running = zkl_thread_start(resolve_main, name, NULL);
+	if (!name->running)
 		snprintf(name->known.error, ERROR_SIZE, "could not resolve host \"%s\": could not create a thread", name->host);
 }
 

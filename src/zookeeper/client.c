@@ -35,6 +35,7 @@
 
 #include <zookeeper/zookeeper.h>
 
+#include "common/thread.h"
 #include "common/probe.h"
 
 _Static_assert(ZKL_RC_OK == ZOK && ZKL_RC_CONNECTIONLOSS == ZCONNECTIONLOSS &&
@@ -846,8 +847,6 @@ zkl_client_close(ZklClient *client)
 	pthread_condattr_t attr;
 	pthread_t	thread;
 	bool		have_thread;
-	sigset_t	all,
-				old;
 
 	pthread_mutex_lock(&watched_mutex);
 	if (watched == client)
@@ -858,10 +857,7 @@ zkl_client_close(ZklClient *client)
 	pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
 	pthread_cond_init(&watchdog.cond, &attr);
 	pthread_condattr_destroy(&attr);
-	sigfillset(&all);
-	pthread_sigmask(SIG_SETMASK, &all, &old);
-	have_thread = pthread_create(&thread, NULL, watchdog_main, &watchdog) == 0;
-	pthread_sigmask(SIG_SETMASK, &old, NULL);
+	have_thread = zkl_thread_start(watchdog_main, &watchdog, &thread);
 
 	/* without it there is no bound, so the session is left to expire */
 	if (!have_thread)
@@ -892,23 +888,10 @@ close_main(void *arg)
 void
 zkl_client_close_later(ZklClient *client)
 {
-	pthread_t	thread;
-	pthread_attr_t attr;
-	sigset_t	all,
-				old;
-	bool		begun;
-
 	/* what it is connected by must not be taken for the next client's */
 	others_noted = false;
 	(void) note_sockets_of_others();
-	pthread_attr_init(&attr);
-	pthread_attr_setdetachstate(&attr, PTHREAD_CREATE_DETACHED);
-	sigfillset(&all);
-	pthread_sigmask(SIG_SETMASK, &all, &old);
-	begun = pthread_create(&thread, &attr, close_main, client) == 0;
-	pthread_sigmask(SIG_SETMASK, &old, NULL);
-	pthread_attr_destroy(&attr);
-	if (!begun)
+	if (!zkl_thread_start(close_main, client, NULL))
 		zkl_client_close(client);
 }
 
@@ -999,22 +982,13 @@ static void
 watch(ZklClient *client)
 {
 	static bool begun = false;
-	pthread_t	thread;
-	sigset_t	all,
-				old;
 
 	pthread_mutex_lock(&watched_mutex);
 	watched = client;
 	turns++;
 	pthread_mutex_unlock(&watched_mutex);
-	if (begun)
-		return;
-	sigfillset(&all);
-	pthread_sigmask(SIG_SETMASK, &all, &old);
-	begun = pthread_create(&thread, NULL, watch_over_main, NULL) == 0;
-	pthread_sigmask(SIG_SETMASK, &old, NULL);
-	if (begun)
-		pthread_detach(thread);
+	if (!begun)
+		begun = zkl_thread_start(watch_over_main, NULL, NULL);
 }
 
 bool
