@@ -39,7 +39,7 @@ set_token(Etcd *etcd, const char *token)
 static void
 login_failed(Etcd *etcd, const Answer *answer, ZklTime now)
 {
-	if (strstr(answer->text, "authentication failed") == NULL)
+	if (!zkl_etcd_wrong_password(answer->text))
 	{
 		snprintf(etcd->leaving, sizeof(etcd->leaving), "could not log in: %.150s", answer->text);
 		return;
@@ -59,7 +59,7 @@ on_login(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 	if (answer->outcome == ZKL_ETCD_DONE)
 		response = zklock__etcd__authenticate_response__unpack(&etcd->arena.allocator, answer->len,
 															   answer->bytes);
-	if (response == NULL && strstr(answer->text, "authentication is not enabled") == NULL)
+	if (response == NULL && !zkl_etcd_needs_no_login(answer->text))
 	{
 		login_failed(etcd, answer, now);
 		return;

@@ -220,7 +220,7 @@ on_status(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 	int64_t		revision;
 
 	(void) call;
-	if (answer->code == ZKL_ETCD_CODE_DENIED || strstr(answer->text, "permission denied") != NULL)
+	if (zkl_etcd_is_denied(answer->code, answer->text))
 		on_status_denied(etcd, now);
 	if (answer->outcome != ZKL_ETCD_DONE)
 		return;					/* it is for people only */
@@ -234,7 +234,7 @@ on_status(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 	for (size_t i = 0; i < status->n_errors; i++)
 	{
 		zkl_etcd_percent_decode(status->errors[i]);
-		if (strstr(status->errors[i], "NOSPACE") != NULL)
+		if (zkl_etcd_is_nospace_alarm(status->errors[i]))
 			etcd->full = true;
 		else
 			snprintf(text, sizeof(text), "%.60s: %.150s", etcd->server, status->errors[i]);

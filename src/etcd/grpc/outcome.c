@@ -86,9 +86,27 @@ zkl_etcd_wants_token(int code, const char *text)
 }
 
 bool
-zkl_etcd_wrong_password(int code, const char *text)
+zkl_etcd_wrong_password(const char *text)
 {
-	return code == ZKL_ETCD_CODE_INVALID_ARGUMENT && strstr(text, "authentication failed") != NULL;
+	return strstr(text, "authentication failed") != NULL;
+}
+
+bool
+zkl_etcd_needs_no_login(const char *text)
+{
+	return strstr(text, "authentication is not enabled") != NULL;
+}
+
+bool
+zkl_etcd_is_denied(int code, const char *text)
+{
+	return code == ZKL_ETCD_CODE_DENIED || strstr(text, "permission denied") != NULL;
+}
+
+bool
+zkl_etcd_is_nospace_alarm(const char *text)
+{
+	return strstr(text, "NOSPACE") != NULL;
 }
 
 bool

@@ -86,7 +86,16 @@ extern bool zkl_etcd_wrong_member(int code, const char *text);
 extern bool zkl_etcd_wants_token(int code, const char *text);
 
 /* Name or password are wrong: no other token will help. */
-extern bool zkl_etcd_wrong_password(int code, const char *text);
+extern bool zkl_etcd_wrong_password(const char *text);
+
+/* Was a login refused because authentication is disabled? */
+extern bool zkl_etcd_needs_no_login(const char *text);
+
+/* Does the user lack the permission? Some versions say so without the status code. */
+extern bool zkl_etcd_is_denied(int code, const char *text);
+
+/* Is this entry of a member's status the alarm of a full database? */
+extern bool zkl_etcd_is_nospace_alarm(const char *text);
 
 /* Does the transaction exceed the member's --max-txn-ops or --max-request-bytes? */
 extern bool zkl_etcd_too_large(int code, const char *text);
