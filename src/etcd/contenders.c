@@ -49,13 +49,13 @@ etcd_contenders_init(Etcd *etcd)
 {
 	int			n = etcd->target.nslots;
 
-	etcd->slots = etcd_alloc(etcd, n * sizeof(Slot));
-	etcd->todo = etcd_alloc(etcd, n * sizeof(int));
-	etcd->backlog = etcd_alloc(etcd, n * sizeof(int));
-	etcd->places = etcd_alloc(etcd, n * sizeof(Place));
-	etcd->free_places = etcd_alloc(etcd, n * sizeof(int));
-	etcd->latest = etcd_alloc(etcd, n * sizeof(int));
-	etcd->nmade = etcd_alloc(etcd, n * sizeof(int));
+	etcd->slots = etcd_alloc(&etcd->reporter, n * sizeof(Slot));
+	etcd->todo = etcd_alloc(&etcd->reporter, n * sizeof(int));
+	etcd->backlog = etcd_alloc(&etcd->reporter, n * sizeof(int));
+	etcd->places = etcd_alloc(&etcd->reporter, n * sizeof(Place));
+	etcd->free_places = etcd_alloc(&etcd->reporter, n * sizeof(int));
+	etcd->latest = etcd_alloc(&etcd->reporter, n * sizeof(int));
+	etcd->nmade = etcd_alloc(&etcd->reporter, n * sizeof(int));
 	for (int i = 0; i < n; i++)
 	{
 		etcd->slots[i].place = etcd->slots[i].behind = -1;
@@ -862,4 +862,15 @@ etcd_key_vanished(Etcd *etcd, int place)
 		zkl_etcd_queue_vanished(&etcd->slots[users[j]].queue);
 		etcd_tell(etcd, users[j]);
 	}
+}
+
+/* Returns a new event about this slot, as etcd_event() does. */
+ZklEvent *
+etcd_slot_event(Etcd *etcd, ZklEventKind kind, int slot)
+{
+	ZklEvent   *event = etcd_event(&etcd->reporter, kind);
+
+	event->slot = slot;
+	event->serial = etcd->slots[slot].want.serial;
+	return event;
 }

@@ -3,12 +3,8 @@
  * internal.h
  *	  What the files of this folder share: the coordinator's state, and who does what.
  *
- *	cluster.c		the functions of coordinator.h, events, log lines
- *	members.c		connections to one member at a time, calls and their answers
- *	auth.c			logins, and the token that goes with each call
- *	choice.c		the cluster in use, and when it is chosen again
- *	survey.c		the votes of the members in zklock.hosts
- *	identity.c		the cluster of one address
+ *	cluster.c		the functions of coordinator.h
+ *	calls.c			the session's use of the connection, which is in connection/
  *	session.c		the lease's steps, the session's beginning and end
  *	writes.c		what slots want, batched; looks
  *	contenders.c	slots: one queue machine for each, and the keys that they hold by
@@ -20,12 +16,9 @@
  *	listing.c		and the names of all locks and jobs, in pages
  *	beside.c		keys of others that use a lock's name in another way
  *	namesakes.c		another server that has our name
- *	status.c		the members' version, size and alarms
- *	build.c			requests, put together in an arena
  *
- * Pure: lease.c (the rule for the deadline), queue.c (one request's way), frame.c and
- * outcome.c (gRPC), majority.c, version.c. The connection itself is in channel.c and tls.c; the
- * messages are in messages.proto, from which protoc-c makes messages.pb-c.[ch].
+ * Pure: lease.c (the rule for the deadline) and queue.c (one request's way). The transport and the
+ * messages are in grpc/, and the helpers for events and the log are in support/.
  *
  * All of it runs in the worker's main thread; nothing here has a thread, and nothing
  * blocks, except for etcd_session_close().
@@ -37,23 +30,9 @@
 #ifndef ZKL_ETCD_INTERNAL_H
 #define ZKL_ETCD_INTERNAL_H
 
-#include <assert.h>
-#include <inttypes.h>
-#include <stdlib.h>
-
-#include "common/causes.h"
-#include "common/events.h"
-#include "common/readfile.h"
-#include "common/hosts.h"
-#include "common/resolve.h"
-#include "coordinator.h"
-#include "etcd/grpc/build.h"
-#include "etcd/grpc/channel.h"
+#include "etcd/connection/connection.h"
 #include "etcd/lease.h"
 #include "etcd/queue.h"
-
-#define Max(a, b)	((a) > (b) ? (a) : (b))
-#define Min(a, b)	((a) < (b) ? (a) : (b))
 
 /* So many slots at most in one transaction: etcd takes 128 operations, and a nested one
  * may not have more than what its parent leaves. */
@@ -62,22 +41,10 @@
 /* So many calls with looks may be under way. */
 #define LOOK_CALLS_MAX		16
 
-#define RETRY_PERIOD		ZKL_MS(1000)
-
 /* What etcd did not do, and may do another time, is not asked for in a loop. */
 #define AGAIN_PERIOD		ZKL_MS(100)
 
-#define WATCH_METHOD		"/etcdserverpb.Watch/Watch"
-
-#define SEVERAL_CLUSTERS	"zklock.hosts names members of different etcd clusters"
-
-/* Room for an entry of zklock.hosts. */
-#define MEMBER_NAME_SIZE	(ZKL_HOST_SIZE + ZKL_PORT_SIZE + 4)
-
 #define BESIDE_TOLD			16
-
-/* Of a member's database, in bytes, unless it was started with another one. */
-#define DEFAULT_QUOTA		(INT64_C(2) * 1024 * 1024 * 1024)
 
 /* A key that is so old is watched by its owner. */
 #define WATCH_OWN_AFTER		ZKL_MS(50)
@@ -182,24 +149,6 @@ typedef struct Place
 								 * session */
 } Place;
 
-#define CHOICE_ADDRESSES	96
-
-/* The cluster in use, see choice.c. */
-typedef struct Choice
-{
-	uint64_t	cluster;		/* its ID; 0 = none */
-	uint32_t	list;			/* hash of the zklock.hosts that it was chosen
-								 * for; 0 = none */
-	bool		confirmed;		/* by a majority; otherwise it is provisional */
-	bool		conflict;		/* no new lock is granted */
-	int			n;
-	struct
-	{
-		uint32_t	hash;
-		bool		stray;		/* in another cluster with the same ID */
-	}			addresses[CHOICE_ADDRESSES];	/* the latest first */
-} Choice;
-
 /*
  * What a session needs to be attached to again, in shared memory that the postmaster
  * keeps when it restarts its children after a crash. Never on disk, so a copy of the
@@ -227,25 +176,14 @@ typedef struct Survivor
 
 _Static_assert(sizeof(Survivor) <= ZKL_SURVIVOR_SIZE, "the survivor does not fit");
 
-typedef struct ZklCoordinator Etcd;
 typedef struct Call Call;
-typedef struct Survey Survey;
-
-/* What became of a call. The message is unpacked by the handler. */
-typedef struct Answer
-{
-	ZklEtcdOutcome outcome;
-	int			code;			/* gRPC's status, -1 = none */
-	const char *text;			/* what was said with it */
-	const uint8_t *bytes;		/* DONE: the message */
-	size_t		len;
-} Answer;
 
 typedef void (*Answered) (Etcd *etcd, Call *call, const Answer *answer, ZklTime now);
 
 /* A call that is under way, or waits for a token. */
 struct Call
 {
+	Request		request;		/* must be first */
 	Answered	answered;
 	ZklTime		sent;
 	int64_t		floor;			/* revision that the cluster had shown by then */
@@ -254,19 +192,7 @@ struct Call
 	int			place;			/* likewise */
 	ZklEtcdLeaseStep step;		/* likewise */
 	bool		fenced;			/* likewise */
-	int			logins;			/* times that it was sent again with another
-								 * token */
-	uint32_t	login;			/* "logins" of the coordinator when it was
-								 * last sent */
-	bool		local;			/* the member answers by itself: that says
-								 * nothing of the cluster */
-	bool		of_lease;		/* a step of the lease's: how well the member
-								 * is shows by them */
-	Call	   *next;			/* of those that wait for one */
 	Call	   *next_write;		/* see "writes" below */
-	const char *method;
-	uint8_t    *bytes;			/* of the request */
-	size_t		len;
 	int			n;
 	struct
 	{
@@ -291,51 +217,6 @@ struct Call
 		int64_t		heir_created;
 	}			items[BATCH_MAX];
 };
-
-/* The connection, by what may be done with it. */
-typedef enum LinkState
-{
-	LINK_NONE = 0,				/* looking a name up, or waiting to try again */
-	LINK_CONNECTING,
-	LINK_IDENTIFYING,			/* the member is asked for its cluster */
-	LINK_AUTHENTICATING,
-	LINK_CONNECTED,
-	LINK_LEAVING				/* the member goes: it answers what it has,
-								 * and takes nothing more */
-} LinkState;
-
-/* Why are the members to be asked for their clusters? A later value includes the earlier. */
-typedef enum SurveyReason
-{
-	SURVEY_NONE = 0,
-	SURVEY_CHECK,				/* only a majority can change the choice */
-	SURVEY_ANEW					/* a start, a reload, the end of a session */
-} SurveyReason;
-
-/* When surveys run, see choice.c. */
-typedef struct Chooser
-{
-	Survey	   *survey;			/* in progress, or NULL */
-	SurveyReason reason;		/* of that one */
-	bool		decided;		/* its result has been acted on */
-	uint64_t	tag;			/* of the chosen cluster in it; 0 = none */
-	SurveyReason wanted;		/* of the next one */
-	ZklTime		due;			/* likewise */
-	ZklTime		earliest;		/* for a repetition */
-	bool		met_stray;		/* since the latest one began */
-	ZklTime		unverified_since;	/* the connection waits for the tag of its
-									 * address; 0 = it does not */
-	ZklCauses	causes;
-} Chooser;
-
-/* What to do with the member of the connection for calls. */
-typedef enum Verdict
-{
-	VERDICT_USE,
-	VERDICT_WAIT,				/* for a survey */
-	VERDICT_NO_CLUSTER,			/* none is chosen */
-	VERDICT_STRAY				/* it is in another one */
-} Verdict;
 
 /* A question of backends, see ZklQuestion. */
 typedef struct Asked
@@ -370,58 +251,17 @@ struct ZklCoordinator
 	char	   *files[3];		/* its ssl_ca_file, ssl_cert_file,
 								 * ssl_key_file */
 	Survivor   *survivor;
-	ZklEvents	events;
+	Reporter	reporter;
 
 	EtcdArena	arena;			/* of one call, or one answer */
 
-	/* members.c */
-	LinkState	link;
-	int			member;			/* whose turn it is, among the hosts */
-	int			attempts;		/* to connect, since the latest step of the
-								 * lease; with each round another address of a
-								 * name */
-	bool		resolving;		/* this attempt has started its lookup */
-	ZklTime		retry_at;
-	ZklTime		opened_at;		/* when the latest attempt began */
-	ZklTime		silent_since;	/* last answer of the cluster's, or first
-								 * unanswered call */
-	ZklTime		failing_since;	/* so long it has said of the lease's steps
-								 * only that it cannot; 0 = it can */
-	char		failure[ZKL_ETCD_TEXT_SIZE];	/* what it said */
-	char		leaving[ZKL_ETCD_TEXT_SIZE];	/* why the member is left in
-												 * the next run(); "" = it is
-												 * not */
-	ZklTrouble	leaving_cause;	/* its entry in zk_session.trouble */
-	ZklTime		leaving_since;	/* LINK_LEAVING */
-	ZklEtcdChannel *channel;	/* NULL if LINK_NONE */
+	Connection	conn;
+
+	/* watch_stream.c */
 	ZklEtcdChannel *watch_channel;
 	ZklTime		watch_retry_at;
 	ZklTime		watch_opened_at;
 	bool		watch_ready;	/* its stream is there */
-	char		address[ZKL_SERVER_SIZE];	/* numeric, of the member */
-	char		server[ZKL_SERVER_SIZE];	/* as it is called */
-	char	   *token;			/* of Authenticate, NULL = none */
-	bool		authenticating; /* another one is being asked for */
-	Call	   *unsent;			/* calls that wait for it, or were not taken */
-	int			in_flight;
-	uint32_t	connection;		/* number of the latest one */
-	bool		only_address;	/* zklock.hosts stands for no other address */
-	bool		served;			/* the cluster has answered on this connection */
-	ZklCauses	causes;			/* of this outage, in the log */
-
-	/* auth.c */
-	uint32_t	logins;			/* that were answered with a token, or with
-								 * "none is needed" */
-	ZklTime		login_sent;
-	ZklTime		login_answered;
-	char		user[ZKL_CREDENTIALS_SIZE]; /* of the latest login */
-
-	/* choice.c */
-	Chooser		chooser;
-	uint64_t	member_cluster; /* of the connection's member; 0 = not asked,
-								 * or no answer yet */
-
-	/* watch_stream.c */
 	ZklTime		watch_heard_at; /* the stream's latest message, or its start */
 	ZklTime		watch_probed_at;	/* 0 = no probe is unanswered */
 	int			watch_failures; /* since etcd last created a watch */
@@ -457,29 +297,12 @@ struct ZklCoordinator
 	ZklTime		suspected_since;
 	uint64_t	suspected_term; /* of the leader, then */
 
-	/* status.c */
-	ZklTime		next_status;
-	uint32_t	status_connection;	/* the latest one that was asked on */
-	bool		full;			/* there is an alarm: NOSPACE */
-	char		version[ZKL_VERSION_SIZE];	/* that was logged */
-	int64_t		quota;			/* of the database: what members from 3.6 on
-								 * say, else etcd's default */
-	uint32_t	size_logged;	/* the connection when it was */
-	int64_t		history_revision;	/* the newest one at that time; 0 = none */
-	ZklTime		history_since;
-	ZklTime		history_silent_until;
-	bool		status_denied;	/* the latest Status was for root only */
-	ZklTime		role_check_at;	/* the role is checked no earlier */
-	bool		role_limited;	/* the user is known not to be root */
-	bool		keys_logged;	/* the log says that there are too many keys */
-
 	/* for health() */
 	ZklTime		heartbeat_sent;
 	ZklTime		heartbeat_took;
 	uint64_t	heartbeats;
 	uint64_t	heartbeat_failures;
 	uint64_t	connects;
-	uint64_t	requests;
 	uint64_t	lease_replacements;
 	int64_t		counted_lease;	/* of the session, up to now; 0 = none */
 
@@ -530,68 +353,17 @@ struct ZklCoordinator
 	uint32_t	ticks;
 };
 
-/* There is no going on: the worker ends. */
-__attribute__((noreturn))
-static inline void
-etcd_fail(const Etcd *etcd, const char *message)
-{
-	etcd->target.host->fail(message);
-	abort();
-}
-
-/*
- * Was the call refused, so that it will not be executed later? It was not executed earlier either,
- * except that a write may have been if the outcome is ZKL_ETCD_NOSPACE.
- */
-static inline bool
-etcd_was_refused(const Answer *answer)
-{
-	return answer->outcome != ZKL_ETCD_DONE && answer->outcome != ZKL_ETCD_UNKNOWN;
-}
-
-/* cluster.c */
-extern ZklEvent *etcd_event(Etcd *etcd, ZklEventKind kind);
-extern ZklEvent *etcd_slot_event(Etcd *etcd, ZklEventKind kind, int slot);
-extern void etcd_trouble(Etcd *etcd, ZklTrouble cause, const char *text);
-extern void etcd_trouble_for(Etcd *etcd, ZklTrouble cause, const char *text, ZklTime duration);
-extern void etcd_log(Etcd *etcd, const char *detail, const char *format, ...)
-			__attribute__((format(printf, 3, 4)));
-extern void *etcd_alloc(Etcd *etcd, size_t size);
-
-/* members.c */
-extern int	etcd_epoll(void);
-extern void etcd_connection_advance(Etcd *etcd, ZklTime now);
-extern ZklTime etcd_connection_next(const Etcd *etcd, ZklTime now);
-extern void etcd_connection_flush(Etcd *etcd);
+/* calls.c */
+extern void etcd_calls_init(Etcd *etcd, ZklTime now);
+extern void etcd_calls_advance(Etcd *etcd, ZklTime now);
+extern ZklTime etcd_calls_next(const Etcd *etcd, ZklTime now);
+extern void etcd_calls_flush(Etcd *etcd);
 extern void etcd_receive(Etcd *etcd);
-extern void etcd_next_member(Etcd *etcd, const char *why, ZklTime now);
 extern Call *etcd_call_new(Etcd *etcd, Answered answered);
 extern void etcd_call_free(Call *call);
 extern void etcd_call(Etcd *etcd, Call *call, const char *method, const ProtobufCMessage * request,
 					  ZklTime now);
 extern void etcd_call_txn(Etcd *etcd, Call *call, const EtcdTxn *txn, ZklTime now);
-extern void etcd_say_refused(Etcd *etcd, const Answer *what);
-extern ZklEtcdChannel *etcd_open_channel(Etcd *etcd, int member, const char *address, char *error,
-										 size_t size);
-extern void etcd_member_name(const Etcd *etcd, int member, char *name, size_t size);
-extern void etcd_look_up_members(Etcd *etcd, ZklTime now);
-extern void etcd_member_addresses(Etcd *etcd, int member, ZklTime now, ZklResolved *resolved);
-extern void etcd_logged_in(Etcd *etcd, ZklTime now);
-
-/* auth.c */
-extern void etcd_login(Etcd *etcd, ZklTime now);
-extern bool etcd_login_may_help(Etcd *etcd, const Call *call, const Answer *answer);
-extern ZklTime etcd_login_until(const Etcd *etcd);
-
-/* choice.c */
-extern void etcd_choice_attach(Etcd *etcd);
-extern void etcd_choice_advance(Etcd *etcd, ZklTime now);
-extern ZklTime etcd_choice_next(const Etcd *etcd, ZklTime now);
-extern Verdict etcd_choice_verdict(Etcd *etcd);
-extern void etcd_survey_want(Etcd *etcd, SurveyReason reason);
-extern bool etcd_survey_is_pending(const Etcd *etcd);
-extern void etcd_survey_identified(Etcd *etcd, uint64_t cluster, ZklTime now);
-extern void etcd_survey_skip(Etcd *etcd);
 
 /* watch_stream.c */
 extern void etcd_watch_stream_advance(Etcd *etcd, ZklTime now);
@@ -612,6 +384,7 @@ extern void etcd_fence(Etcd *etcd, EtcdTxn *txn);
 extern const char *etcd_expiry_cause(const Etcd *etcd, ZklTime now);
 
 /* contenders.c */
+extern ZklEvent *etcd_slot_event(Etcd *etcd, ZklEventKind kind, int slot);
 extern void etcd_contenders_init(Etcd *etcd);
 extern void etcd_want(Etcd *etcd, const ZklWant *want);
 extern void etcd_let_go(Etcd *etcd, int slot);
@@ -690,8 +463,5 @@ extern void etcd_beside_tell(Etcd *etcd, const EtcdTxnResponse *txn, size_t part
 /* namesakes.c */
 extern void etcd_namesakes_read(Etcd *etcd, EtcdTxn *txn);
 extern void etcd_namesakes_seen(Etcd *etcd, const EtcdRangeResponse *range, uint64_t term, ZklTime now);
-
-/* status.c */
-extern void etcd_status_if_due(Etcd *etcd, ZklTime now);
 
 #endif							/* ZKL_ETCD_INTERNAL_H */

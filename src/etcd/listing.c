@@ -138,7 +138,7 @@ on_page(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 		return;
 	range = etcd_part_range(txn, 0);
 	skip = make_key(etcd, &asked->question, "", folder);
-	page = etcd_alloc(etcd, ZKL_PAGE_SIZE);
+	page = etcd_alloc(&etcd->reporter, ZKL_PAGE_SIZE);
 	zkl_answer_make_page(page);
 	for (size_t k = 0; range != NULL && k < range->n_kvs && k < ZKL_LIST_ITEMS; k++)
 	{

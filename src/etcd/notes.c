@@ -104,7 +104,7 @@ etcd_note_send(Etcd *etcd, int place, ZklTime now)
 static ZklAnswer *
 new_answer(Etcd *etcd, const Asked *asked)
 {
-	ZklAnswer  *said = etcd_alloc(etcd, sizeof(ZklAnswer));
+	ZklAnswer  *said = etcd_alloc(&etcd->reporter, sizeof(ZklAnswer));
 
 	said->note.kind = asked->question.note.kind;
 	said->note.part = asked->question.note.part;

@@ -106,7 +106,7 @@ etcd_sweep_if_due(Etcd *etcd, ZklTime now)
 	Zklock__Etcd__LeaseTimeToLiveRequest request = ZKLOCK__ETCD__LEASE_TIME_TO_LIVE_REQUEST__INIT;
 	Call	   *call;
 
-	if (etcd->sweep.running || now < etcd->sweep.due || etcd->link != LINK_CONNECTED ||
+	if (etcd->sweep.running || now < etcd->sweep.due || etcd->conn.link != LINK_CONNECTED ||
 		!etcd->began || etcd->lease.lease.id == 0)
 		return;
 	etcd->sweep.running = true;
@@ -115,7 +115,7 @@ etcd_sweep_if_due(Etcd *etcd, ZklTime now)
 	request.keys = true;
 	call = etcd_call_new(etcd, on_listed);
 	/* a leader answers this without a quorum */
-	call->local = true;
+	call->request.local = true;
 	etcd_call(etcd, call, LEASE_TIME_TO_LIVE, &request.base, now);
 }
 
@@ -127,7 +127,7 @@ read_batch(Etcd *etcd, ZklTime now)
 	EtcdTxn    *txn;
 
 	sweep->nbatch = Min(sweep->nkeys - sweep->ndone, etcd->batch_max);
-	if (sweep->nbatch == 0 || etcd->link != LINK_CONNECTED)
+	if (sweep->nbatch == 0 || etcd->conn.link != LINK_CONNECTED)
 	{
 		end_sweep(sweep);
 		return;
@@ -157,7 +157,7 @@ add_if_candidate(Etcd *etcd, ProtobufCBinaryData bytes)
 	key[bytes.len] = '\0';
 	if (!is_unowned(etcd, key))
 		return;
-	copy = etcd_alloc(etcd, bytes.len + 1);
+	copy = etcd_alloc(&etcd->reporter, bytes.len + 1);
 	memcpy(copy, key, bytes.len + 1);
 	etcd->sweep.keys[etcd->sweep.nkeys++] = copy;
 }
@@ -175,7 +175,7 @@ on_listed(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 		end_sweep(&etcd->sweep);
 		return;
 	}
-	etcd->sweep.keys = etcd_alloc(etcd, listed->n_keys * sizeof(char *));
+	etcd->sweep.keys = etcd_alloc(&etcd->reporter, listed->n_keys * sizeof(char *));
 	for (size_t i = 0; i < listed->n_keys; i++)
 		add_if_candidate(etcd, listed->keys[i]);
 	read_batch(etcd, now);
@@ -241,7 +241,7 @@ log_removal(Etcd *etcd, const char *key)
 
 	assert(contender != NULL);
 	/* another client can put any bytes on our lease */
-	etcd_log(etcd, "The key was on this server's lease, but no request owned it.",
+	etcd_log(&etcd->reporter, "The key was on this server's lease, but no request owned it.",
 			 "zklock: removed orphaned etcd key \"%s\" of lock \"%s\"", contender,
 			 zkl_is_queue_name(lock, strlen(lock)) ? lock : "?");
 }

@@ -33,7 +33,7 @@ etcd_ask(Etcd *etcd, const ZklQuestion *question)
 		assert(question->place >= 0 && question->place < etcd->target.nslots);
 		slot = &etcd->slots[question->place];
 		etcd_holder_forget(slot);
-		slot->holder = etcd_alloc(etcd, sizeof(ZklQuestion));
+		slot->holder = etcd_alloc(&etcd->reporter, sizeof(ZklQuestion));
 		*slot->holder = *question;
 		etcd_todo_add(etcd, question->place);
 	}
@@ -69,7 +69,7 @@ etcd_questions_send(Etcd *etcd, ZklTime now)
 	{
 		Asked	   *asked = &etcd->asked[i];
 
-		if (!asked->open || asked->begun || asked->retry_at > now || etcd->link != LINK_CONNECTED)
+		if (!asked->open || asked->begun || asked->retry_at > now || etcd->conn.link != LINK_CONNECTED)
 			continue;
 		if (asked->question.kind == ZKL_QUESTION_READ_NOTE ||
 			asked->question.kind == ZKL_QUESTION_WRITE_NOTE)
@@ -168,10 +168,10 @@ void
 etcd_asked_answer(Etcd *etcd, int place, ZklAnswer *rows, ZklAnswerResult result, const char *text)
 {
 	Asked	   *asked = &etcd->asked[place];
-	ZklEvent   *event = etcd_event(etcd, ZKL_EVENT_ANSWERED);
+	ZklEvent   *event = etcd_event(&etcd->reporter, ZKL_EVENT_ANSWERED);
 
 	if (rows == NULL)
-		rows = etcd_alloc(etcd, sizeof(ZklAnswer));
+		rows = etcd_alloc(&etcd->reporter, sizeof(ZklAnswer));
 	rows->result = result;
 	snprintf(rows->text, sizeof(rows->text), "%s", text);
 	event->question = asked->question.kind;
@@ -284,7 +284,7 @@ on_queue(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 	if (asked == NULL || (txn = etcd_asked_txn(etcd, call, answer)) == NULL)
 		return;
 	range = etcd_part_range(txn, 0);
-	rows = etcd_alloc(etcd, sizeof(ZklAnswer) + ZKL_ANSWER_ROWS * sizeof(ZklContenderRow));
+	rows = etcd_alloc(&etcd->reporter, sizeof(ZklAnswer) + ZKL_ANSWER_ROWS * sizeof(ZklContenderRow));
 	for (size_t k = 0; range != NULL && k < range->n_kvs && rows->nrows < ZKL_ANSWER_ROWS; k++)
 		(void) add_row(etcd, rows, asked->question.name, range->kvs[k]);
 	rows->contenders = range != NULL ? (int) Min(range->count, INT32_MAX) : 0;
@@ -344,7 +344,7 @@ on_blockers(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 		etcd_asked_answer(etcd, call->place, NULL, ZKL_ANSWER_NOTHING_THERE, "");
 		return;
 	}
-	rows = etcd_alloc(etcd, sizeof(ZklAnswer) + ZKL_ANSWER_ROWS * sizeof(ZklContenderRow));
+	rows = etcd_alloc(&etcd->reporter, sizeof(ZklAnswer) + ZKL_ANSWER_ROWS * sizeof(ZklContenderRow));
 	(void) add_row(etcd, rows, asked->question.name, own);
 	add_blockers(etcd, &asked->question, rows, etcd_part_range(txn, 0));
 	etcd_asked_answer(etcd, call->place, rows, ZKL_ANSWER_OK, "");
@@ -507,7 +507,7 @@ on_holder(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 		txn = etcd_txn_unpack(&etcd->arena, answer->bytes, answer->len);
 	if (txn != NULL)
 		kv = first_in_the_way(etcd, slot, etcd_part_range(txn, 0));
-	found = etcd_alloc(etcd, sizeof(ZklAnswer) + sizeof(ZklContenderRow));
+	found = etcd_alloc(&etcd->reporter, sizeof(ZklAnswer) + sizeof(ZklContenderRow));
 	if (kv != NULL)
 	{
 		found->contenders = found->nrows = 1;
@@ -515,7 +515,7 @@ on_holder(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 												&found->rows[0].data);
 		found->rows[0].token = kv->create_revision;
 	}
-	event = etcd_event(etcd, ZKL_EVENT_ANSWERED);
+	event = etcd_event(&etcd->reporter, ZKL_EVENT_ANSWERED);
 	event->question = ZKL_QUESTION_HOLDER;
 	event->slot = call->place;
 	event->serial = slot->holder->serial;

@@ -15,11 +15,9 @@
 #include <poll.h>
 #include <stdio.h>
 #include <string.h>
-#include <sys/random.h>
 
 #include "etcd/internal.h"
 
-#define LEASE_GRANT		"/etcdserverpb.Lease/LeaseGrant"
 #define LEASE_KEEPALIVE "/etcdserverpb.Lease/LeaseKeepAlive"
 #define LEASE_REVOKE	"/etcdserverpb.Lease/LeaseRevoke"
 
@@ -34,24 +32,10 @@ static void on_step(Etcd *etcd, Call *call, const Answer *answer, ZklTime now);
 static void on_mark(Etcd *etcd, Call *call, const Answer *answer, ZklTime now);
 static void on_revoked(Etcd *etcd, Call *call, const Answer *answer, ZklTime now);
 
-static int64_t
-random_id(Etcd *etcd)
-{
-	int64_t		id = 0;
-
-	while (id == 0)
-	{
-		if (getrandom(&id, sizeof(id), 0) != sizeof(id))
-			etcd_fail(etcd, "could not generate random bytes");
-		id &= INT64_MAX;
-	}
-	return id;
-}
-
 static void
 begin(Etcd *etcd)
 {
-	etcd->session = random_id(etcd);
+	etcd->session = etcd_random_id(&etcd->reporter);
 	etcd->began = false;
 	zkl_etcd_lease_begin(&etcd->lease, (uint64_t) etcd->session);
 	etcd->survivor->session = 0;
@@ -82,7 +66,7 @@ etcd_session_attach(Etcd *etcd, ZklTime now, bool *goes_on)
 	Survivor   *survivor = etcd->survivor;
 	int			seconds = zkl_etcd_lease_seconds(etcd->target.session_timeout);
 
-	etcd->keys = etcd_alloc(etcd, etcd->target.nslots * sizeof(*etcd->keys));
+	etcd->keys = etcd_alloc(&etcd->reporter, etcd->target.nslots * sizeof(*etcd->keys));
 	etcd->next_slew = now + SLEW_PERIOD;
 	etcd->told_deadline = etcd->target.deadline;
 	zkl_etcd_lease_init(&etcd->lease, seconds, zkl_slew_read(), ZKL_ETCD_H, etcd->keys,
@@ -118,10 +102,9 @@ save(Etcd *etcd)
 void
 etcd_session_connected(Etcd *etcd)
 {
-	etcd->connection++;
 	etcd->connects++;
 	etcd->resumed = true;
-	zkl_etcd_lease_connected(&etcd->lease, etcd->connection);
+	zkl_etcd_lease_connected(&etcd->lease, etcd->conn.connection);
 	etcd_contenders_connected(etcd);
 }
 
@@ -175,13 +158,13 @@ session_over(Etcd *etcd)
 	{
 		const char *cause = etcd->lease.over == ZKL_ETCD_OVER_MEMBER_GONE ? etcd_expiry_cause(etcd, zkl_now()) : NULL;
 		const char *why = cause != NULL ? cause : over_text(etcd->lease.over);
-		ZklEvent   *event = etcd_event(etcd, ZKL_EVENT_ENDED);
+		ZklEvent   *event = etcd_event(&etcd->reporter, ZKL_EVENT_ENDED);
 
 		event->session = etcd->session;
 		snprintf(event->text, sizeof(event->text), "%s", why);
-		etcd_trouble(etcd, ZKL_TROUBLE_SESSION_ENDED, why);
+		etcd_trouble(&etcd->reporter, ZKL_TROUBLE_SESSION_ENDED, why);
 		etcd_contenders_session_over(etcd);
-		etcd_survey_want(etcd, SURVEY_ANEW);
+		etcd_survey_want(&etcd->conn, SURVEY_ANEW);
 	}
 	forget_leases(etcd);
 	etcd->told_deadline = 0;
@@ -211,15 +194,15 @@ count_replacements(Etcd *etcd)
 static void
 report_recovery(Etcd *etcd, unsigned int news)
 {
-	if (!etcd->resumed || !etcd->served || etcd->link != LINK_CONNECTED || etcd->lease.deadline <= zkl_now() ||
-		(etcd->lease.bumped != etcd->connection && (news & ZKL_ETCD_NEWS_DEADLINE) == 0))
+	if (!etcd->resumed || !etcd->conn.served || etcd->conn.link != LINK_CONNECTED || etcd->lease.deadline <= zkl_now() ||
+		(etcd->lease.bumped != etcd->conn.connection && (news & ZKL_ETCD_NEWS_DEADLINE) == 0))
 		return;
 	etcd->resumed = false;
-	etcd->causes.n = 0;
-	etcd_trouble(etcd, ZKL_TROUBLE_CONNECTION, "");
-	etcd_trouble(etcd, ZKL_TROUBLE_MEMBER, "");
+	etcd->conn.causes.n = 0;
+	etcd_trouble(&etcd->reporter, ZKL_TROUBLE_CONNECTION, "");
+	etcd_trouble(&etcd->reporter, ZKL_TROUBLE_MEMBER, "");
 	if ((news & ZKL_ETCD_NEWS_BEGAN) == 0)
-		etcd_log(etcd, NULL, "zklock: connected again, etcd session 0x%" PRIx64 " is kept", etcd->session);
+		etcd_log(&etcd->reporter, NULL, "zklock: connected again, etcd session 0x%" PRIx64 " is kept", etcd->session);
 }
 
 static void
@@ -230,7 +213,7 @@ take_news(Etcd *etcd)
 
 	if (news & ZKL_ETCD_NEWS_BEGAN)
 	{
-		ZklEvent   *event = etcd_event(etcd, ZKL_EVENT_BEGAN);
+		ZklEvent   *event = etcd_event(&etcd->reporter, ZKL_EVENT_BEGAN);
 
 		event->session = etcd->session;
 		event->timeout = etcd->lease.timeout;
@@ -241,7 +224,7 @@ take_news(Etcd *etcd)
 		tell_lost(etcd);
 	if (news & ZKL_ETCD_NEWS_DEADLINE)
 	{
-		ZklEvent   *event = etcd_event(etcd, ZKL_EVENT_ACKNOWLEDGED);
+		ZklEvent   *event = etcd_event(&etcd->reporter, ZKL_EVENT_ACKNOWLEDGED);
 
 		event->deadline = etcd->told_deadline = etcd->lease.deadline;
 		event->period = zkl_etcd_lease_period(etcd->lease.timeout, etcd->lease.mode);
@@ -381,7 +364,7 @@ send_step(Etcd *etcd, const ZklEtcdLeaseStep *step, ZklTime now)
 
 	call->turn = step->serial;
 	call->step = *step;
-	call->of_lease = true;
+	call->request.of_lease = true;
 	switch (step->kind)
 	{
 		case ZKL_ETCD_GRANT:
@@ -565,7 +548,7 @@ static void
 count_overdue(Etcd *etcd, ZklTime now)
 {
 	if (now >= etcd->lease.deadline ||
-		(!etcd->served && etcd->lease.beat_at != 0 && now >= etcd->lease.beat_at + zkl_etcd_lease_period(etcd->lease.timeout, etcd->lease.mode)))
+		(!etcd->conn.served && etcd->lease.beat_at != 0 && now >= etcd->lease.beat_at + zkl_etcd_lease_period(etcd->lease.timeout, etcd->lease.mode)))
 		count_failure(etcd, now);
 }
 
@@ -590,7 +573,7 @@ count_heartbeat(Etcd *etcd, const ZklEtcdLeaseStep *step, const ZklEtcdLeaseAnsw
 static void
 tell_mark(Etcd *etcd, int64_t revision, ZklTime sent)
 {
-	ZklEvent   *event = etcd_event(etcd, ZKL_EVENT_MARKED);
+	ZklEvent   *event = etcd_event(&etcd->reporter, ZKL_EVENT_MARKED);
 
 	event->token = revision;
 	event->sent = sent;
@@ -614,9 +597,9 @@ static void
 note_room(Etcd *etcd, ZklEtcdStepKind kind, ZklEtcdOutcome outcome)
 {
 	if (outcome == ZKL_ETCD_NOSPACE)
-		etcd->full = true;
+		etcd->conn.status.full = true;
 	else if (outcome == ZKL_ETCD_DONE && (kind == ZKL_ETCD_GRANT || kind == ZKL_ETCD_BUMP))
-		etcd->full = false;
+		etcd->conn.status.full = false;
 }
 
 /* A step was answered with NOSPACE. If the deadline cannot move without it, say so once. */
@@ -652,7 +635,7 @@ on_step(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 	else
 		said.outcome = answer->outcome;
 	if (etcd_was_refused(answer))
-		etcd_say_refused(etcd, answer);
+		etcd_say_refused(&etcd->conn, answer);
 	note_room(etcd, call->step.kind, said.outcome);
 	if (said.outcome == ZKL_ETCD_NOSPACE)
 		note_nospace(etcd, &call->step, now);
@@ -712,9 +695,9 @@ revoke_old(Etcd *etcd, ZklTime now)
 		Zklock__Etcd__LeaseRevokeRequest revoke = ZKLOCK__ETCD__LEASE_REVOKE_REQUEST__INIT;
 		Call	   *call;
 
-		if (etcd->survivor->old[i] == 0 || etcd->revoking[i] == etcd->connection)
+		if (etcd->survivor->old[i] == 0 || etcd->revoking[i] == etcd->conn.connection)
 			continue;
-		etcd->revoking[i] = etcd->connection;
+		etcd->revoking[i] = etcd->conn.connection;
 		call = etcd_call_new(etcd, on_revoked);
 		call->place = i;
 		revoke.id = etcd->survivor->old[i];
@@ -747,13 +730,13 @@ etcd_session_advance(Etcd *etcd, ZklTime now)
 
 	watch_slew(etcd, now);
 	count_overdue(etcd, now);
-	if (etcd->link == LINK_CONNECTED)
+	if (etcd->conn.link == LINK_CONNECTED)
 	{
 		revoke_old(etcd, now);
 		send_mark(etcd, now);
 		if (etcd->next_lease == 0)
-			etcd->next_lease = random_id(etcd);
-		if (!etcd_survey_is_pending(etcd) &&
+			etcd->next_lease = etcd_random_id(&etcd->reporter);
+		if (!etcd_survey_is_pending(&etcd->conn) &&
 			zkl_etcd_lease_next(&etcd->lease, now, etcd->next_lease, etcd->nputs > 0, &step))
 		{
 			if (step.kind == ZKL_ETCD_GRANT)
@@ -780,15 +763,15 @@ etcd_session_close(Etcd *etcd)
 	etcd->survivor->old[0] = etcd->lease.lease.id;
 	etcd->survivor->old[1] = etcd->lease.next.id;
 	etcd->survivor->old_until = 0;
-	if (etcd->link != LINK_CONNECTED)
+	if (etcd->conn.link != LINK_CONNECTED)
 		return;
 	etcd->revoking[0] = etcd->revoking[1] = 0;
 	revoke_old(etcd, zkl_now());
-	while (etcd->survivor->old[0] != 0 && etcd->in_flight > 0 && zkl_now() < until)
+	while (etcd->survivor->old[0] != 0 && etcd->conn.in_flight > 0 && zkl_now() < until)
 	{
 		struct pollfd fd = {.fd = etcd_epoll(), .events = POLLIN};
 
-		etcd_connection_flush(etcd);
+		etcd_calls_flush(etcd);
 		(void) poll(&fd, 1, (int) Max((until - zkl_now()) / 1000, 0) + 1);
 		etcd_receive(etcd);
 	}

@@ -47,12 +47,12 @@ stream_failed(Etcd *etcd, const char *why, bool silent, ZklTime now)
 	/* when calls fail too, members.c reports the outage */
 	if (!(silent || repeated) || now - etcd->heartbeat_sent >= etcd->lease.timeout * 3 / 16)
 		return;
-	snprintf(text, sizeof(text), "watches on etcd failed: %.60s: %.160s", etcd->server, why);
+	snprintf(text, sizeof(text), "watches on etcd failed: %.60s: %.160s", etcd->conn.server, why);
 	if (zkl_cause_is_new(&etcd->watch_causes, text, now))
-		etcd_log(etcd, "The worker opens another connection for them. Until that works, waiters check their locks four times per session timeout.",
+		etcd_log(&etcd->reporter, "The worker opens another connection for them. Until that works, waiters check their locks four times per session timeout.",
 				 "zklock: %s", text);
 	if (repeated)
-		etcd_trouble(etcd, ZKL_TROUBLE_WATCHES, text);
+		etcd_trouble(&etcd->reporter, ZKL_TROUBLE_WATCHES, text);
 }
 
 static void
@@ -62,11 +62,11 @@ open_stream(Etcd *etcd, ZklTime now)
 
 	etcd->watch_retry_at = now + CONNECT_PERIOD;
 	etcd->watch_opened_at = now;
-	etcd->watch_channel = etcd_open_channel(etcd, etcd->member, etcd->address, error, sizeof(error));
+	etcd->watch_channel = etcd_open_channel(&etcd->conn, etcd->conn.member, etcd->conn.address, error, sizeof(error));
 	if (etcd->watch_channel == NULL)
 		stream_failed(etcd, error, false, now);
-	else if (!zkl_etcd_channel_set_token(etcd->watch_channel, etcd->token))
-		etcd_fail(etcd, "out of memory");
+	else if (!zkl_etcd_channel_set_token(etcd->watch_channel, etcd->conn.auth.token))
+		etcd_fail(&etcd->reporter, "out of memory");
 }
 
 static void

@@ -300,9 +300,9 @@ on_refused(Etcd *etcd, const char *reason)
 	ZklTime		pause = etcd->lease.timeout / (etcd->watch_failures == 0 ? 4 : 1);
 
 	zkl_etcd_channel_break(etcd->watch_channel, reason);
-	if (etcd->link == LINK_CONNECTED && etcd->target.credentials_file[0] != '\0' &&
-		now - etcd->login_answered >= pause)
-		etcd_login(etcd, now);
+	if (etcd->conn.link == LINK_CONNECTED && etcd->target.credentials_file[0] != '\0' &&
+		now - etcd->conn.auth.login_answered >= pause)
+		etcd_login(&etcd->conn, now);
 }
 
 void
@@ -324,7 +324,7 @@ etcd_watches_message(Etcd *etcd, const uint8_t *bytes, size_t len)
 	if (response->created && etcd->watch_failures > 0)
 	{
 		etcd->watch_failures = 0;
-		etcd_trouble(etcd, ZKL_TROUBLE_WATCHES, "");
+		etcd_trouble(&etcd->reporter, ZKL_TROUBLE_WATCHES, "");
 	}
 	watch = watch_of(etcd, response->watch_id, &i, &role);
 	if (watch == NULL)

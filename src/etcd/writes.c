@@ -576,10 +576,10 @@ tidy_todo(Etcd *etcd, ZklTime now)
 void
 etcd_writes_advance(Etcd *etcd, ZklTime now)
 {
-	if (etcd->link == LINK_CONNECTED)
+	if (etcd->conn.link == LINK_CONNECTED)
 	{
 		send_looks(etcd, now);
-		if (etcd->full)
+		if (etcd->conn.status.full)
 			refuse_new_keys(etcd, "database space exceeded (alarm NOSPACE)", now);
 		else if (etcd->survivor->choice.conflict)
 			refuse_new_keys(etcd, SEVERAL_CLUSTERS ", and none has a majority", now);
@@ -733,8 +733,8 @@ void
 etcd_log_limit(Etcd *etcd, const Answer *answer)
 {
 	if (!etcd->limit_logged)
-		etcd_log(etcd, "The member has a low --max-txn-ops or --max-request-bytes.",
-				 "zklock: sending smaller transactions to etcd at %s: %s", etcd->server, answer->text);
+		etcd_log(&etcd->reporter, "The member has a low --max-txn-ops or --max-request-bytes.",
+				 "zklock: sending smaller transactions to etcd at %s: %s", etcd->conn.server, answer->text);
 	etcd->limit_logged = true;
 }
 
@@ -829,7 +829,7 @@ take_ahead(Etcd *etcd, int i, const EtcdRangeResponse *range)
 static void
 log_orphan(Etcd *etcd, const Slot *slot)
 {
-	etcd_log(etcd, "The key had the name that a new request was about to use.",
+	etcd_log(&etcd->reporter, "The key had the name that a new request was about to use.",
 			 "zklock: removing orphaned etcd key \"%s\" of lock \"%s\"",
 			 slot->want.saved->contender, slot->want.name);
 }
@@ -964,7 +964,7 @@ on_batch(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 	}
 	if (etcd_was_refused(answer))
 	{
-		etcd_say_refused(etcd, answer);
+		etcd_say_refused(&etcd->conn, answer);
 		batch_refused(etcd, call, answer, now);
 		return;
 	}
@@ -1135,7 +1135,7 @@ on_looks(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 	}
 	if (etcd_was_refused(answer))
 	{
-		etcd_say_refused(etcd, answer);
+		etcd_say_refused(&etcd->conn, answer);
 		if (zkl_etcd_is_final(answer->code, answer->text))
 			refuse(etcd, call, answer, now);
 		else

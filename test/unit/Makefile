@@ -12,7 +12,7 @@ PG_CONFIG ?= pg_config
 PG_INCLUDE = $(shell $(PG_CONFIG) --includedir-server 2>/dev/null)
 
 # every test links them all
-PARTS = $(addprefix $(SRC)/,common/contender.c common/hosts.c common/lockname.c common/nodedata.c common/resolve.c common/ticks.c common/waits.c common/cycle.c zookeeper/lease.c zookeeper/queue.c etcd/grpc/frame.c etcd/lease.c etcd/majority.c etcd/grpc/outcome.c etcd/queue.c etcd/version.c)
+PARTS = $(addprefix $(SRC)/,common/contender.c common/hosts.c common/lockname.c common/nodedata.c common/resolve.c common/ticks.c common/waits.c common/cycle.c zookeeper/lease.c zookeeper/queue.c etcd/grpc/frame.c etcd/lease.c etcd/connection/majority.c etcd/grpc/outcome.c etcd/queue.c etcd/connection/version.c)
 TESTS = $(patsubst %.c,$(BUILD)/%,$(if $(wildcard $(PG_INCLUDE)/postgres.h),$(wildcard test_*.c),$(filter-out test_worker.c test_deadlock.c,$(wildcard test_*.c))))
 HEADERS = $(shell find $(SRC) -name '*.h') $(wildcard *.h)
 

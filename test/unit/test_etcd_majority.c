@@ -7,7 +7,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "etcd/majority.h"
+#include "etcd/connection/majority.h"
 
 #include <ctype.h>
 

@@ -7,7 +7,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "etcd/version.h"
+#include "etcd/connection/version.h"
 
 #include "check.h"
 

@@ -16,7 +16,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "etcd/survey.h"
+#include "etcd/connection/survey.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -39,18 +39,17 @@ typedef enum Ballot
 
 /* Returns a new survey, which the caller advances and frees. */
 Survey *
-etcd_survey_start(Etcd *etcd, ZklTime now)
+etcd_survey_start(Connection *conn, ZklTime now)
 {
-	int			n = zkl_hosts_members(etcd->hosts);
-	Survey	   *survey = etcd_alloc(etcd, sizeof(Survey) + (size_t) n * ADDRESSES_MAX * sizeof(Identity));
+	int			n = zkl_hosts_members(conn->target->hosts);
+	Survey	   *survey = etcd_alloc(conn->reporter, sizeof(Survey) + (size_t) n * ADDRESSES_MAX * sizeof(Identity));
 
-	survey->clusters_until = now + zkl_etcd_lease_stall(etcd->lease.timeout);
-	/* unique, because the session's number is random */
-	survey->lease = (etcd->session ^ now) | 1;
+	survey->clusters_until = now + conn->stall;
+	survey->lease = etcd_random_id(conn->reporter);
 	survey->nmembers = n;
 	for (int i = 0; i < n; i++)
 		survey->resolving[i] = true;
-	etcd_look_up_members(etcd, now);
+	etcd_look_up_members(conn, now);
 	return survey;
 }
 
@@ -65,21 +64,21 @@ etcd_survey_free(Survey *survey)
 
 /* Process what has arrived on the survey's connections. It may be NULL. */
 void
-etcd_survey_receive(Etcd *etcd, Survey *survey)
+etcd_survey_receive(Connection *conn, Survey *survey)
 {
 	for (int k = 0; survey != NULL && k < survey->n; k++)
-		etcd_identity_receive(etcd, &survey->identities[k]);
+		etcd_identity_receive(conn, &survey->identities[k]);
 }
 
 /* If the name of the i-th member has been resolved, connect to its addresses. */
 static void
-connect_if_resolved(Etcd *etcd, Survey *survey, int i, ZklTime now)
+connect_if_resolved(Connection *conn, Survey *survey, int i, ZklTime now)
 {
 	ZklResolved resolved;
 	const char *list = resolved.addresses;
 	int			first = survey->n;
 
-	etcd_member_addresses(etcd, i, now, &resolved);
+	etcd_member_addresses(conn, i, now, &resolved);
 	if (resolved.wait || (resolved.running && *list == '\0'))
 		return;
 	survey->resolving[i] = false;
@@ -95,7 +94,7 @@ connect_if_resolved(Etcd *etcd, Survey *survey, int i, ZklTime now)
 			continue;
 		survey->n++;
 		identity->member = i;
-		etcd_identity_start(etcd, identity);
+		etcd_identity_start(conn, identity);
 	}
 }
 
@@ -159,12 +158,12 @@ count_votes(const Survey *survey, Ballot ballot)
 
 /* The first round has a result. Query the tags of the addresses that have reported the winning ID. */
 static void
-query_tags(Etcd *etcd, Survey *survey, ZklTime now)
+query_tags(Connection *conn, Survey *survey, ZklTime now)
 {
 	int			candidates = 0;
 
 	if (survey->tags_until == 0)
-		survey->tags_until = now + zkl_etcd_lease_stall(etcd->lease.timeout);
+		survey->tags_until = now + conn->stall;
 	for (int k = 0; k < survey->n; k++)
 		candidates += survey->identities[k].cluster == survey->by_id.cluster;
 	for (int k = 0; k < survey->n; k++)
@@ -176,7 +175,7 @@ query_tags(Etcd *etcd, Survey *survey, ZklTime now)
 		if (identity->cluster != survey->by_id.cluster)
 			etcd_identity_close(identity);
 		else if (candidates > 1)
-			etcd_identity_query_tag(etcd, identity, survey->lease, k);
+			etcd_identity_query_tag(conn, identity, survey->lease, k);
 		else
 		{
 			/* one address decides only when all others are silent */
@@ -219,18 +218,18 @@ conclude(Survey *survey)
 }
 
 static ZklTime
-time_limit(const Etcd *etcd, const Survey *survey, const Identity *identity)
+time_limit(const Connection *conn, const Survey *survey, const Identity *identity)
 {
 	if (identity->step == IDENTITY_DONE || identity->step == IDENTITY_IDLE)
 		return INT64_MAX;
 	if (identity->step == IDENTITY_CLUSTER)
 		return survey->clusters_until;
-	return survey->tags_until + (identity->tried_login ? etcd->lease.timeout / 2 : 0);
+	return survey->tags_until + (identity->tried_login ? conn->timeout / 2 : 0);
 }
 
 /* Do what is due, and set the result as soon as the votes allow it. Returns true when all are in. */
 bool
-etcd_survey_advance(Etcd *etcd, Survey *survey, ZklTime now)
+etcd_survey_advance(Connection *conn, Survey *survey, ZklTime now)
 {
 	bool		complete = true;
 
@@ -239,16 +238,16 @@ etcd_survey_advance(Etcd *etcd, Survey *survey, ZklTime now)
 		if (now >= survey->clusters_until)
 			survey->resolving[i] = false;
 		if (survey->resolving[i])
-			connect_if_resolved(etcd, survey, i, now);
+			connect_if_resolved(conn, survey, i, now);
 		complete &= !survey->resolving[i];
 	}
 	for (int k = 0; k < survey->n; k++)
-		if (now >= time_limit(etcd, survey, &survey->identities[k]))
+		if (now >= time_limit(conn, survey, &survey->identities[k]))
 			etcd_identity_close(&survey->identities[k]);
 	if (survey->by_id.kind == ZKL_ETCD_VOTE_PENDING)
 		survey->by_id = count_votes(survey, BY_CLUSTER_ID);
 	if (survey->by_id.kind != ZKL_ETCD_VOTE_PENDING)
-		query_tags(etcd, survey, now);
+		query_tags(conn, survey, now);
 	if (survey->result.kind == ZKL_ETCD_VOTE_PENDING)
 		conclude(survey);
 	for (int k = 0; k < survey->n; k++)
@@ -258,7 +257,7 @@ etcd_survey_advance(Etcd *etcd, Survey *survey, ZklTime now)
 
 /* Returns when etcd_survey_advance() has something to do, unless a response arrives earlier. */
 ZklTime
-etcd_survey_next(const Etcd *etcd, const Survey *survey, ZklTime now)
+etcd_survey_next(const Connection *conn, const Survey *survey, ZklTime now)
 {
 	ZklTime		at = INT64_MAX;
 
@@ -266,6 +265,6 @@ etcd_survey_next(const Etcd *etcd, const Survey *survey, ZklTime now)
 		if (survey->resolving[i])
 			return now + RESOLVE_PERIOD;
 	for (int k = 0; k < survey->n; k++)
-		at = Min(at, time_limit(etcd, survey, &survey->identities[k]));
+		at = Min(at, time_limit(conn, survey, &survey->identities[k]));
 	return at;
 }

@@ -10,7 +10,7 @@
 #ifndef ZKL_ETCD_IDENTITY_H
 #define ZKL_ETCD_IDENTITY_H
 
-#include "etcd/internal.h"
+#include "etcd/connection/connection.h"
 
 /* The response that is awaited. */
 typedef enum IdentityStep
@@ -38,11 +38,11 @@ typedef struct Identity
 	uint64_t	tag;
 } Identity;
 
-extern bool etcd_survey_ask(Etcd *etcd, ZklEtcdChannel *channel);
-extern uint64_t etcd_survey_read(Etcd *etcd, const ZklEtcdHeard *heard);
-extern void etcd_identity_start(Etcd *etcd, Identity *identity);
-extern void etcd_identity_query_tag(Etcd *etcd, Identity *identity, int64_t lease, int number);
-extern void etcd_identity_receive(Etcd *etcd, Identity *identity);
+extern bool etcd_survey_ask(Connection *conn, ZklEtcdChannel *channel);
+extern uint64_t etcd_survey_read(Connection *conn, const ZklEtcdHeard *heard);
+extern void etcd_identity_start(Connection *conn, Identity *identity);
+extern void etcd_identity_query_tag(Connection *conn, Identity *identity, int64_t lease, int number);
+extern void etcd_identity_receive(Connection *conn, Identity *identity);
 extern void etcd_identity_close(Identity *identity);
 
 #endif							/* ZKL_ETCD_IDENTITY_H */

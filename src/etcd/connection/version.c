@@ -10,7 +10,7 @@
 #include <stddef.h>
 #include <stdio.h>
 
-#include "etcd/version.h"
+#include "etcd/connection/version.h"
 
 /* A fault of the patches from "first" to "last" of 3.minor. */
 typedef struct Fault

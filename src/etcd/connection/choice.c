@@ -25,7 +25,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "etcd/survey.h"
+#include "etcd/connection/survey.h"
 
 /* Without a majority, surveys are repeated every T/4, but at least this often. */
 #define REPEAT_MAX		ZKL_MS(5000)
@@ -44,14 +44,14 @@ typedef enum Standing
 
 /* Identifies the members of zklock.hosts, in any order and spelling. Never 0. */
 static uint32_t
-hash_of_list(const Etcd *etcd)
+hash_of_list(const Connection *conn)
 {
 	char		name[MEMBER_NAME_SIZE];
 	uint32_t	hash = 0;
 
-	for (int i = 0; i < zkl_hosts_members(etcd->hosts); i++)
+	for (int i = 0; i < zkl_hosts_members(conn->target->hosts); i++)
 	{
-		etcd_member_name(etcd, i, name, sizeof(name));
+		etcd_member_name(conn, i, name, sizeof(name));
 		hash += zkl_host_hash(name);
 	}
 	return Max(hash, 1);
@@ -85,12 +85,12 @@ record(Choice *choice, const char *address, bool stray)
 
 /* Returns the survey's state of the address of the connection for calls, or NULL. */
 static const Identity *
-own_identity(const Etcd *etcd)
+own_identity(const Connection *conn)
 {
-	const Survey *survey = etcd->chooser.survey;
+	const Survey *survey = conn->chooser.survey;
 
 	for (int k = 0; survey != NULL && k < survey->n; k++)
-		if (strcmp(survey->identities[k].address, etcd->address) == 0)
+		if (strcmp(survey->identities[k].address, conn->address) == 0)
 			return &survey->identities[k];
 	return NULL;
 }
@@ -102,10 +102,10 @@ own_identity(const Etcd *etcd)
 
 /* List the addresses that have answered, except those of the chosen cluster if "only_others". */
 static int
-list_answers(const Etcd *etcd, bool only_others, char *text, size_t size)
+list_answers(const Connection *conn, bool only_others, char *text, size_t size)
 {
-	const Survey *survey = etcd->chooser.survey;
-	const Choice *choice = &etcd->survivor->choice;
+	const Survey *survey = conn->chooser.survey;
+	const Choice *choice = conn->choice;
 	int			n = 0;
 
 	text[0] = '\0';
@@ -133,19 +133,19 @@ list_answers(const Etcd *etcd, bool only_others, char *text, size_t size)
 }
 
 static void
-log_answers(Etcd *etcd, const char *message, const char *answers, const char *hint, ZklTime now)
+log_answers(Connection *conn, const char *message, const char *answers, const char *hint, ZklTime now)
 {
 	char		detail[1100];
 
 	snprintf(detail, sizeof(detail), "By cluster ID, %s.", answers);
-	if (zkl_cause_is_new(&etcd->chooser.causes, message, now))
-		etcd->target.host->log(ZKL_LOG_LOG, message, detail,
-							   hint != NULL ? hint : "List the members of one cluster only, and reload the configuration.");
+	if (zkl_cause_is_new(&conn->chooser.causes, message, now))
+		conn->target->host->log(ZKL_LOG_LOG, message, detail,
+								hint != NULL ? hint : "List the members of one cluster only, and reload the configuration.");
 }
 
 /* Show one of the causes that this file reports, and clear the others. ZKL_TROUBLES clears all. */
 static void
-show(Etcd *etcd, ZklTrouble cause, const char *text)
+show(Connection *conn, ZklTrouble cause, const char *text)
 {
 	static const ZklTrouble causes[] = {
 		ZKL_TROUBLE_CLUSTERS, ZKL_TROUBLE_NOT_JOINED, ZKL_TROUBLE_NEW_CLUSTER, ZKL_TROUBLE_PROVISIONAL
@@ -153,44 +153,44 @@ show(Etcd *etcd, ZklTrouble cause, const char *text)
 
 	/* the entry ends if no further survey has a result */
 	if (cause != ZKL_TROUBLES)
-		etcd_trouble_for(etcd, cause, text, etcd->lease.timeout * 3 / 2);
+		etcd_trouble_for(conn->reporter, cause, text, conn->timeout * 3 / 2);
 	for (size_t i = 0; i < sizeof(causes) / sizeof(causes[0]); i++)
 		if (causes[i] != cause)
-			etcd_trouble(etcd, causes[i], "");
+			etcd_trouble(conn->reporter, causes[i], "");
 }
 
 static void
-report_conflict(Etcd *etcd, ZklTime now)
+report_conflict(Connection *conn, ZklTime now)
 {
-	ZklEtcdVote by_id = etcd->chooser.survey->by_id;
+	ZklEtcdVote by_id = conn->chooser.survey->by_id;
 	bool		same_id = by_id.kind == ZKL_ETCD_VOTE_CLUSTER;
 	char		answers[1024];
 	char		text[ZKL_TROUBLE_SIZE];
 
-	(void) list_answers(etcd, false, answers, sizeof(answers));
+	(void) list_answers(conn, false, answers, sizeof(answers));
 	if (same_id)
 		snprintf(text, sizeof(text), SEVERAL_CLUSTERS ", and none has a majority: they share the cluster ID %" PRIx64
 				 " but have not joined; form one cluster of them, or list the members of only one and reload", by_id.cluster);
 	else
 		snprintf(text, sizeof(text), SEVERAL_CLUSTERS ", and none has a majority: %.170s", answers);
-	show(etcd, same_id ? ZKL_TROUBLE_NOT_JOINED : ZKL_TROUBLE_CLUSTERS, text);
-	log_answers(etcd, "zklock: no lock is granted, because " SEVERAL_CLUSTERS " and none has a majority", answers,
+	show(conn, same_id ? ZKL_TROUBLE_NOT_JOINED : ZKL_TROUBLE_CLUSTERS, text);
+	log_answers(conn, "zklock: no lock is granted, because " SEVERAL_CLUSTERS " and none has a majority", answers,
 				same_id ? "These members have the same cluster ID but separate data. Form one cluster of them, or list the members of only one and reload the configuration." : NULL,
 				now);
 }
 
 static void
-report_only_others(Etcd *etcd, ZklTime now)
+report_only_others(Connection *conn, ZklTime now)
 {
 	char		answers[1024];
 	char		text[ZKL_TROUBLE_SIZE];
 
-	if (list_answers(etcd, true, answers, sizeof(answers)) == 0)
+	if (list_answers(conn, true, answers, sizeof(answers)) == 0)
 		return;
 	snprintf(text, sizeof(text), "etcd cluster %" PRIx64 " does not respond, and the listed members that do are in another cluster and no majority; "
-			 "if etcd was restored or rebuilt, reload the configuration to use them", etcd->survivor->choice.cluster);
-	show(etcd, ZKL_TROUBLE_NEW_CLUSTER, text);
-	log_answers(etcd, "zklock: only members of another etcd cluster respond, and they are no majority of zklock.hosts", answers,
+			 "if etcd was restored or rebuilt, reload the configuration to use them", conn->choice->cluster);
+	show(conn, ZKL_TROUBLE_NEW_CLUSTER, text);
+	log_answers(conn, "zklock: only members of another etcd cluster respond, and they are no majority of zklock.hosts", answers,
 				"If etcd was restored or rebuilt, reload the configuration on every server to use that cluster.", now);
 }
 
@@ -219,15 +219,15 @@ end_survey(Chooser *chooser)
  * its addresses have come apart, it is no longer confirmed.
  */
 static ZklEtcdCurrent
-find_current(Etcd *etcd, uint64_t *tag, ZklTime now)
+find_current(Connection *conn, uint64_t *tag, ZklTime now)
 {
-	const Survey *survey = etcd->chooser.survey;
-	Choice	   *choice = &etcd->survivor->choice;
+	const Survey *survey = conn->chooser.survey;
+	Choice	   *choice = conn->choice;
 	bool		tags_conflict = survey->by_id.kind == ZKL_ETCD_VOTE_CLUSTER && survey->result.kind == ZKL_ETCD_VOTE_CONFLICT;
 	ZklEtcdCurrent current = {
-		.valid = choice->list == hash_of_list(etcd) && !(survey->by_id.firm && survey->by_id.cluster != choice->cluster),
-		.answers = etcd->served,
-		.may_leave = etcd->chooser.reason == SURVEY_ANEW && etcd->lease.deadline <= now
+		.valid = choice->list == hash_of_list(conn) && !(survey->by_id.firm && survey->by_id.cluster != choice->cluster),
+		.answers = conn->served,
+		.may_leave = conn->chooser.reason == SURVEY_ANEW && etcd_session_state(conn).deadline <= now
 	};
 
 	*tag = 0;
@@ -243,7 +243,7 @@ find_current(Etcd *etcd, uint64_t *tag, ZklTime now)
 			continue;
 		if (*tag != 0 && *tag != identity->tag)
 			choice->confirmed = false;
-		if (*tag == 0 || identity == own_identity(etcd))
+		if (*tag == 0 || identity == own_identity(conn))
 			*tag = identity->tag;
 	}
 	current.confirmed = choice->confirmed;
@@ -251,28 +251,28 @@ find_current(Etcd *etcd, uint64_t *tag, ZklTime now)
 }
 
 static void
-adopt(Etcd *etcd, uint64_t current_tag)
+adopt(Connection *conn, uint64_t current_tag)
 {
-	const Survey *survey = etcd->chooser.survey;
-	Choice	   *choice = &etcd->survivor->choice;
+	const Survey *survey = conn->chooser.survey;
+	Choice	   *choice = conn->choice;
 
 	if (choice->cluster != survey->result.cluster || (survey->tag != 0 && survey->tag != current_tag))
 		choice->n = 0;
 	choice->cluster = survey->result.cluster;
-	choice->list = hash_of_list(etcd);
+	choice->list = hash_of_list(conn);
 	choice->confirmed = survey->result.firm;
-	etcd->chooser.tag = survey->tag;
+	conn->chooser.tag = survey->tag;
 }
 
 static void
-decide(Etcd *etcd, ZklTime now)
+decide(Connection *conn, ZklTime now)
 {
-	Chooser    *chooser = &etcd->chooser;
+	Chooser    *chooser = &conn->chooser;
 	const Survey *survey = chooser->survey;
-	Choice	   *choice = &etcd->survivor->choice;
-	ZklTime		period = Min(zkl_etcd_lease_stall(etcd->lease.timeout), REPEAT_MAX);
+	Choice	   *choice = conn->choice;
+	ZklTime		period = Min(conn->stall, REPEAT_MAX);
 	uint64_t	tag;
-	ZklEtcdAction action = zkl_etcd_action(survey->result, find_current(etcd, &tag, now));
+	ZklEtcdAction action = zkl_etcd_action(survey->result, find_current(conn, &tag, now));
 
 	chooser->decided = true;
 	chooser->tag = tag;
@@ -282,99 +282,99 @@ decide(Etcd *etcd, ZklTime now)
 		case ZKL_ETCD_KEEP:
 			/* a cluster that was chosen without tags gets its addresses now */
 			if (action == ZKL_ETCD_ADOPT || (choice->n == 0 && survey->result.cluster == choice->cluster))
-				adopt(etcd, tag);
+				adopt(conn, tag);
 			choice->conflict = false;
 			if (choice->confirmed || (survey->by_id.firm && survey->tag == 0))
-				show(etcd, ZKL_TROUBLES, NULL);
+				show(conn, ZKL_TROUBLES, NULL);
 			else
-				show(etcd, ZKL_TROUBLE_PROVISIONAL,
+				show(conn, ZKL_TROUBLE_PROVISIONAL,
 					 "the choice of the etcd cluster is provisional until a majority of zklock.hosts responds");
 			if (!survey->result.firm)
 				schedule(chooser, SURVEY_CHECK, now + period);
 			break;
 		case ZKL_ETCD_SUSPEND:
 			choice->conflict = true;
-			report_conflict(etcd, now);
+			report_conflict(conn, now);
 			schedule(chooser, SURVEY_CHECK, chooser->earliest);
 			break;
 		case ZKL_ETCD_STOP:
 			memset(choice, 0, sizeof(*choice));
 			choice->conflict = true;
 			chooser->tag = 0;
-			report_conflict(etcd, now);
+			report_conflict(conn, now);
 			schedule(chooser, SURVEY_ANEW, chooser->earliest);
 			break;
 		case ZKL_ETCD_STAY:
-			report_only_others(etcd, now);
+			report_only_others(conn, now);
 			schedule(chooser, chooser->reason, chooser->earliest);
 			break;
 		case ZKL_ETCD_RETRY:
 			schedule(chooser, chooser->reason, chooser->earliest);
-			if (!etcd->began && chooser->reason == SURVEY_ANEW)
-				etcd_next_member(etcd, "the members did not identify their cluster in time", now);
+			if (!etcd_session_state(conn).began && chooser->reason == SURVEY_ANEW)
+				etcd_next_member(conn, "the members did not identify their cluster in time", now);
 			break;
 	}
 }
 
 /* Record the addresses that have a tag. Some get it only after the decision. */
 static void
-record_tags(Etcd *etcd)
+record_tags(Connection *conn)
 {
-	const Survey *survey = etcd->chooser.survey;
+	const Survey *survey = conn->chooser.survey;
 
-	for (int k = 0; k < survey->n && etcd->chooser.tag != 0; k++)
+	for (int k = 0; k < survey->n && conn->chooser.tag != 0; k++)
 		if (survey->identities[k].tag != 0)
-			record(&etcd->survivor->choice, survey->identities[k].address, survey->identities[k].tag != etcd->chooser.tag);
+			record(conn->choice, survey->identities[k].address, survey->identities[k].tag != conn->chooser.tag);
 }
 
 /* All votes are in. */
 static void
-finish(Etcd *etcd, ZklTime now)
+finish(Connection *conn, ZklTime now)
 {
-	Chooser    *chooser = &etcd->chooser;
-	const Identity *own = own_identity(etcd);
+	Chooser    *chooser = &conn->chooser;
+	const Identity *own = own_identity(conn);
 	char		strays[1024];
 
-	if (etcd->survivor->choice.cluster != 0 && !etcd->survivor->choice.conflict &&
-		list_answers(etcd, true, strays, sizeof(strays)) > 0)
-		log_answers(etcd, "zklock: zklock.hosts names members of another etcd cluster, which are not used", strays, NULL, now);
+	if (conn->choice->cluster != 0 && !conn->choice->conflict &&
+		list_answers(conn, true, strays, sizeof(strays)) > 0)
+		log_answers(conn, "zklock: zklock.hosts names members of another etcd cluster, which are not used", strays, NULL, now);
 	/* the majority may not include the member in use */
-	if (etcd->member_cluster != 0 && own != NULL && own->tag == 0)
-		schedule(chooser, SURVEY_CHECK, now + Min(zkl_etcd_lease_stall(etcd->lease.timeout), REPEAT_MAX));
+	if (conn->member_cluster != 0 && own != NULL && own->tag == 0)
+		schedule(chooser, SURVEY_CHECK, now + Min(conn->stall, REPEAT_MAX));
 	chooser->unverified_since = 0;
 	end_survey(chooser);
 }
 
 /* A survey needs a member that answers; until there is one, members.c reports what is wrong. */
 static bool
-may_start(const Etcd *etcd)
+may_start(const Connection *conn)
 {
-	return etcd->chooser.survey == NULL && etcd->chooser.wanted != SURVEY_NONE &&
-		(etcd->member_cluster != 0 || etcd->chooser.met_stray);
+	return conn->chooser.survey == NULL && conn->chooser.wanted != SURVEY_NONE &&
+		(conn->member_cluster != 0 || conn->chooser.met_stray);
 }
 
 /* A session waits at most T/8 for the tag of a new address, because its lease is running. */
 static ZklTime
-verify_until(const Etcd *etcd)
+verify_until(const Connection *conn)
 {
-	if (!etcd->began || etcd->chooser.unverified_since == 0)
+	if (!etcd_session_state(conn).began || conn->chooser.unverified_since == 0)
 		return INT64_MAX;
-	return etcd->chooser.unverified_since + etcd->lease.timeout / 8;
+	return conn->chooser.unverified_since + conn->timeout / 8;
 }
 
 /* Start a survey that is due, and decide as soon as its votes allow it. */
 void
-etcd_choice_advance(Etcd *etcd, ZklTime now)
+etcd_choice_advance(Connection *conn, ZklTime now)
 {
-	Chooser    *chooser = &etcd->chooser;
+	Chooser    *chooser = &conn->chooser;
 	const Identity *own;
 	bool		complete;
 
-	if (now >= verify_until(etcd))
+	if (now >= verify_until(conn))
 		chooser->unverified_since = 0;
-	if (may_start(etcd) && now >= chooser->due)
+	if (may_start(conn) && now >= chooser->due)
 	{
-		chooser->survey = etcd_survey_start(etcd, now);
+		chooser->survey = etcd_survey_start(conn, now);
 		chooser->reason = chooser->wanted;
 		chooser->wanted = SURVEY_NONE;
 		chooser->decided = chooser->met_stray = false;
@@ -382,28 +382,28 @@ etcd_choice_advance(Etcd *etcd, ZklTime now)
 	}
 	if (chooser->survey == NULL)
 		return;
-	complete = etcd_survey_advance(etcd, chooser->survey, now);
+	complete = etcd_survey_advance(conn, chooser->survey, now);
 	if (chooser->survey->result.kind == ZKL_ETCD_VOTE_PENDING)
 		return;
 	if (!chooser->decided)
-		decide(etcd, now);
-	record_tags(etcd);
-	own = own_identity(etcd);
+		decide(conn, now);
+	record_tags(conn);
+	own = own_identity(conn);
 	if (own != NULL && own->step == IDENTITY_DONE)
 		chooser->unverified_since = 0;
 	if (complete)
-		finish(etcd, now);
+		finish(conn, now);
 }
 
 /* Returns when etcd_choice_advance() has something to do. */
 ZklTime
-etcd_choice_next(const Etcd *etcd, ZklTime now)
+etcd_choice_next(const Connection *conn, ZklTime now)
 {
-	const Chooser *chooser = &etcd->chooser;
-	ZklTime		at = chooser->survey != NULL ? etcd_survey_next(etcd, chooser->survey, now) :
-		may_start(etcd) ? chooser->due : INT64_MAX;
+	const Chooser *chooser = &conn->chooser;
+	ZklTime		at = chooser->survey != NULL ? etcd_survey_next(conn, chooser->survey, now) :
+		may_start(conn) ? chooser->due : INT64_MAX;
 
-	return Min(at, verify_until(etcd));
+	return Min(at, verify_until(conn));
 }
 
 /* ------------------------------------------------------------------------
@@ -413,9 +413,9 @@ etcd_choice_next(const Etcd *etcd, ZklTime now)
 
 /* Request a survey at once. The votes of one in progress are discarded. */
 void
-etcd_survey_want(Etcd *etcd, SurveyReason reason)
+etcd_survey_want(Connection *conn, SurveyReason reason)
 {
-	Chooser    *chooser = &etcd->chooser;
+	Chooser    *chooser = &conn->chooser;
 
 	if (chooser->survey != NULL && !chooser->decided)
 		reason = Max(reason, chooser->reason);
@@ -425,41 +425,41 @@ etcd_survey_want(Etcd *etcd, SurveyReason reason)
 
 /* The worker has started. If it continues a session, that is no occasion to move. */
 void
-etcd_choice_attach(Etcd *etcd)
+etcd_choice_attach(Connection *conn)
 {
-	etcd_survey_want(etcd, etcd->began && etcd->survivor->choice.list == hash_of_list(etcd) ? SURVEY_CHECK : SURVEY_ANEW);
+	etcd_survey_want(conn, etcd_session_state(conn).began && conn->choice->list == hash_of_list(conn) ? SURVEY_CHECK : SURVEY_ANEW);
 }
 
 /* Returns true while a new session has to wait for a decision. */
 bool
-etcd_survey_is_pending(const Etcd *etcd)
+etcd_survey_is_pending(const Connection *conn)
 {
-	const Chooser *chooser = &etcd->chooser;
+	const Chooser *chooser = &conn->chooser;
 
-	return !etcd->began && etcd->member_cluster != 0 &&
+	return !etcd_session_state(conn).began && conn->member_cluster != 0 &&
 		(chooser->wanted == SURVEY_ANEW ||
 		 (chooser->survey != NULL && chooser->reason == SURVEY_ANEW && !chooser->decided));
 }
 
 /* The member of the connection for calls has reported its cluster ID. */
 void
-etcd_survey_identified(Etcd *etcd, uint64_t cluster, ZklTime now)
+etcd_survey_identified(Connection *conn, uint64_t cluster, ZklTime now)
 {
-	Chooser    *chooser = &etcd->chooser;
-	Choice	   *choice = &etcd->survivor->choice;
-	const Identity *own = own_identity(etcd);
+	Chooser    *chooser = &conn->chooser;
+	Choice	   *choice = conn->choice;
+	const Identity *own = own_identity(conn);
 	bool		in_progress = own != NULL && own->step != IDENTITY_DONE;
 
-	etcd->member_cluster = cluster;
+	conn->member_cluster = cluster;
 	chooser->unverified_since = 0;
 	/* a session from before the first survey must not wait for it */
-	if (choice->cluster == 0 && etcd->began && !choice->conflict)
-		choice->cluster = etcd->lease.cluster_id;
-	if (cluster == choice->cluster && standing_of(choice, etcd->address) == UNKNOWN)
+	if (choice->cluster == 0 && etcd_session_state(conn).began && !choice->conflict)
+		choice->cluster = etcd_session_state(conn).cluster_id;
+	if (cluster == choice->cluster && standing_of(choice, conn->address) == UNKNOWN)
 	{
 		chooser->unverified_since = now;
 		if (!in_progress)
-			etcd_survey_want(etcd, SURVEY_CHECK);
+			etcd_survey_want(conn, SURVEY_CHECK);
 	}
 	else if (!in_progress)
 		schedule(chooser, SURVEY_CHECK, now + RETRY_PERIOD);	/* after the failover */
@@ -467,17 +467,17 @@ etcd_survey_identified(Etcd *etcd, uint64_t cluster, ZklTime now)
 
 /* Returns what to do with the member of the connection for calls. That can change at any time. */
 Verdict
-etcd_choice_verdict(Etcd *etcd)
+etcd_choice_verdict(Connection *conn)
 {
-	Chooser    *chooser = &etcd->chooser;
-	const Choice *choice = &etcd->survivor->choice;
-	Standing	standing = standing_of(choice, etcd->address);
+	Chooser    *chooser = &conn->chooser;
+	const Choice *choice = conn->choice;
+	Standing	standing = standing_of(choice, conn->address);
 
 	if (choice->cluster == 0)
 		return VERDICT_NO_CLUSTER;
-	if (etcd_survey_is_pending(etcd))
+	if (etcd_survey_is_pending(conn))
 		return VERDICT_WAIT;
-	if (etcd->member_cluster != choice->cluster || standing == STRAY)
+	if (conn->member_cluster != choice->cluster || standing == STRAY)
 	{
 		/* its cluster may have the majority now, as after a rebuild */
 		schedule(chooser, SURVEY_CHECK, chooser->earliest);
@@ -487,20 +487,20 @@ etcd_choice_verdict(Etcd *etcd)
 	if (standing == OURS)
 		return VERDICT_USE;
 	/* a survey that has decided early may still get this address's tag */
-	if (!etcd->began && own_identity(etcd) != NULL && own_identity(etcd)->step != IDENTITY_DONE)
+	if (!etcd_session_state(conn).began && own_identity(conn) != NULL && own_identity(conn)->step != IDENTITY_DONE)
 		return VERDICT_WAIT;
 	return chooser->unverified_since != 0 ? VERDICT_WAIT : VERDICT_USE;
 }
 
 /* zklock.hosts stands for one address. A survey follows if it comes to stand for more. */
 void
-etcd_survey_skip(Etcd *etcd)
+etcd_survey_skip(Connection *conn)
 {
-	Choice	   *choice = &etcd->survivor->choice;
+	Choice	   *choice = conn->choice;
 
-	etcd_survey_want(etcd, SURVEY_ANEW);
-	etcd->chooser.met_stray = false;
+	etcd_survey_want(conn, SURVEY_ANEW);
+	conn->chooser.met_stray = false;
 	memset(choice, 0, sizeof(*choice));
-	record(choice, etcd->address, false);
-	show(etcd, ZKL_TROUBLES, NULL);
+	record(choice, conn->address, false);
+	show(conn, ZKL_TROUBLES, NULL);
 }

@@ -22,12 +22,10 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "etcd/identity.h"
+#include "etcd/connection/identity.h"
 
 #include <string.h>
 
-#define AUTHENTICATE	"/etcdserverpb.Auth/Authenticate"
-#define LEASE_GRANT		"/etcdserverpb.Lease/LeaseGrant"
 #define LEASE_READ		"/etcdserverpb.Lease/LeaseTimeToLive"
 
 /* etcd raises a TTL to 1.5 election timeouts, which are at most 75 s. */
@@ -35,30 +33,30 @@
 
 /* Ask the member on a channel that is ready. Returns false if the channel does not take the request. */
 bool
-etcd_survey_ask(Etcd *etcd, ZklEtcdChannel *channel)
+etcd_survey_ask(Connection *conn, ZklEtcdChannel *channel)
 {
 	Zklock__Etcd__WatchRequest request = ZKLOCK__ETCD__WATCH_REQUEST__INIT;
 	Zklock__Etcd__WatchCreateRequest create = ZKLOCK__ETCD__WATCH_CREATE_REQUEST__INIT;
-	char		key[KEY_SIZE];
+	char		key[ROOT_KEY_SIZE];
 	uint8_t    *bytes;
 
-	etcd_prefix(etcd, "", key);
-	create.key = etcd_bytes(&etcd->arena, key);
+	etcd_root_key(conn, key);
+	create.key = etcd_bytes(&conn->arena, key);
 	request.request_union_case = ZKLOCK__ETCD__WATCH_REQUEST__REQUEST_UNION_CREATE_REQUEST;
 	request.create_request = &create;
-	bytes = etcd_arena_alloc(&etcd->arena, zklock__etcd__watch_request__get_packed_size(&request));
+	bytes = etcd_arena_alloc(&conn->arena, zklock__etcd__watch_request__get_packed_size(&request));
 	return zkl_etcd_channel_local_stream(channel, WATCH_METHOD) &&
 		zkl_etcd_channel_stream_send(channel, bytes, zklock__etcd__watch_request__pack(&request, bytes));
 }
 
 /* Returns the cluster id in the answer to etcd_survey_ask(), or 0 if "heard" is no such answer. */
 uint64_t
-etcd_survey_read(Etcd *etcd, const ZklEtcdHeard *heard)
+etcd_survey_read(Connection *conn, const ZklEtcdHeard *heard)
 {
 	Zklock__Etcd__WatchResponse *response = NULL;
 
 	if (heard->kind == ZKL_ETCD_HEARD_MESSAGE)
-		response = zklock__etcd__watch_response__unpack(&etcd->arena.allocator, heard->len, heard->bytes);
+		response = zklock__etcd__watch_response__unpack(&conn->arena.allocator, heard->len, heard->bytes);
 	return response != NULL && response->header != NULL ? response->header->cluster_id : 0;
 }
 
@@ -73,19 +71,19 @@ etcd_identity_close(Identity *identity)
 
 /* Connect and query the cluster ID. The caller has set "address" and "member". */
 void
-etcd_identity_start(Etcd *etcd, Identity *identity)
+etcd_identity_start(Connection *conn, Identity *identity)
 {
 	char		error[ZKL_ETCD_TEXT_SIZE];
 
-	identity->channel = etcd_open_channel(etcd, identity->member, identity->address, error, sizeof(error));
+	identity->channel = etcd_open_channel(conn, identity->member, identity->address, error, sizeof(error));
 	identity->step = identity->channel != NULL ? IDENTITY_CLUSTER : IDENTITY_DONE;
 }
 
 static void
-send_request(Etcd *etcd, Identity *identity, IdentityStep step, const char *method, const ProtobufCMessage * request)
+send_request(Connection *conn, Identity *identity, IdentityStep step, const char *method, const ProtobufCMessage * request)
 {
 	size_t		len = protobuf_c_message_get_packed_size(request);
-	uint8_t    *bytes = etcd_arena_alloc(&etcd->arena, len);
+	uint8_t    *bytes = etcd_arena_alloc(&conn->arena, len);
 
 	protobuf_c_message_pack(request, bytes);
 	identity->step = step;
@@ -98,42 +96,39 @@ send_request(Etcd *etcd, Identity *identity, IdentityStep step, const char *meth
 }
 
 static void
-send_grant(Etcd *etcd, Identity *identity)
+send_grant(Connection *conn, Identity *identity)
 {
 	Zklock__Etcd__LeaseGrantRequest request = ZKLOCK__ETCD__LEASE_GRANT_REQUEST__INIT;
 
 	request.id = identity->lease;
 	request.ttl = identity->ttl;
-	send_request(etcd, identity, IDENTITY_GRANT, LEASE_GRANT, &request.base);
+	send_request(conn, identity, IDENTITY_GRANT, LEASE_GRANT, &request.base);
 }
 
 static void
-send_read(Etcd *etcd, Identity *identity)
+send_read(Connection *conn, Identity *identity)
 {
 	Zklock__Etcd__LeaseTimeToLiveRequest request = ZKLOCK__ETCD__LEASE_TIME_TO_LIVE_REQUEST__INIT;
 
 	request.id = identity->lease;
-	send_request(etcd, identity, IDENTITY_READ, LEASE_READ, &request.base);
+	send_request(conn, identity, IDENTITY_READ, LEASE_READ, &request.base);
 }
 
 /* A login is expensive, and only versions from 3.4.42, 3.5.28 and 3.6.9 on demand one for leases. */
 static void
-send_login(Etcd *etcd, Identity *identity)
+send_login(Connection *conn, Identity *identity)
 {
 	Zklock__Etcd__AuthenticateRequest request = ZKLOCK__ETCD__AUTHENTICATE_REQUEST__INIT;
 	char		line[ZKL_CREDENTIALS_SIZE];
 
-	if (identity->tried_login || etcd->target.credentials_file[0] == '\0' ||
-		zkl_credentials_read(etcd->target.credentials_file, line) != NULL)
+	if (identity->tried_login || conn->target->credentials_file[0] == '\0' ||
+		etcd_login_request(conn, line, &request) != NULL)
 	{
 		etcd_identity_close(identity);
 		return;
 	}
 	identity->tried_login = true;
-	request.password = strchr(line, ':') + 1;
-	*strchr(line, ':') = '\0';
-	request.name = line;
-	send_request(etcd, identity, IDENTITY_LOGIN, AUTHENTICATE, &request.base);
+	send_request(conn, identity, IDENTITY_LOGIN, AUTHENTICATE, &request.base);
 	explicit_bzero(line, sizeof(line));
 }
 
@@ -142,31 +137,31 @@ send_login(Etcd *etcd, Identity *identity)
  * and "number" differs. The lease outlasts the queries, which take less than T.
  */
 void
-etcd_identity_query_tag(Etcd *etcd, Identity *identity, int64_t lease, int number)
+etcd_identity_query_tag(Connection *conn, Identity *identity, int64_t lease, int number)
 {
 	assert(identity->step == IDENTITY_IDLE);
 	identity->lease = lease;
-	identity->ttl = TTL_MIN + etcd->lease.timeout / ZKL_MS(1000) + number;
-	send_grant(etcd, identity);
+	identity->ttl = TTL_MIN + conn->timeout / ZKL_MS(1000) + number;
+	send_grant(conn, identity);
 }
 
 static void
-on_login(Etcd *etcd, Identity *identity, const ZklEtcdHeard *heard)
+on_login(Connection *conn, Identity *identity, const ZklEtcdHeard *heard)
 {
 	Zklock__Etcd__AuthenticateResponse *response =
-		zklock__etcd__authenticate_response__unpack(&etcd->arena.allocator, heard->len, heard->bytes);
+		zklock__etcd__authenticate_response__unpack(&conn->arena.allocator, heard->len, heard->bytes);
 
 	if (response != NULL && zkl_etcd_channel_set_token(identity->channel, response->token))
-		send_grant(etcd, identity);
+		send_grant(conn, identity);
 	else
 		etcd_identity_close(identity);
 }
 
 static void
-on_read(Etcd *etcd, Identity *identity, const ZklEtcdHeard *heard)
+on_read(Connection *conn, Identity *identity, const ZklEtcdHeard *heard)
 {
 	Zklock__Etcd__LeaseTimeToLiveResponse *response =
-		zklock__etcd__lease_time_to_live_response__unpack(&etcd->arena.allocator, heard->len, heard->bytes);
+		zklock__etcd__lease_time_to_live_response__unpack(&conn->arena.allocator, heard->len, heard->bytes);
 
 	/* it is 0 if there is no such lease */
 	if (response != NULL && response->grantedttl > 0)
@@ -175,33 +170,33 @@ on_read(Etcd *etcd, Identity *identity, const ZklEtcdHeard *heard)
 }
 
 static void
-on_response(Etcd *etcd, Identity *identity, const ZklEtcdHeard *heard)
+on_response(Connection *conn, Identity *identity, const ZklEtcdHeard *heard)
 {
 	bool		done = heard->outcome == ZKL_ETCD_DONE;
 
 	if (zkl_etcd_wants_token(heard->code, heard->text))
-		send_login(etcd, identity);
+		send_login(conn, identity);
 	else if (done && identity->step == IDENTITY_LOGIN)
-		on_login(etcd, identity, heard);
+		on_login(conn, identity, heard);
 	else if (done && identity->step == IDENTITY_READ)
-		on_read(etcd, identity, heard);
+		on_read(conn, identity, heard);
 	else if (done)
 	{
 		identity->tag = (uint64_t) identity->ttl;
 		etcd_identity_close(identity);
 	}
 	else if (identity->step == IDENTITY_GRANT)
-		send_read(etcd, identity);	/* usually: the lease exists already */
+		send_read(conn, identity);	/* usually: the lease exists already */
 	else
 		etcd_identity_close(identity);
 }
 
 static void
-on_cluster(Etcd *etcd, Identity *identity, const ZklEtcdHeard *heard)
+on_cluster(Connection *conn, Identity *identity, const ZklEtcdHeard *heard)
 {
-	if (heard->kind != ZKL_ETCD_HEARD_READY || !etcd_survey_ask(etcd, identity->channel))
+	if (heard->kind != ZKL_ETCD_HEARD_READY || !etcd_survey_ask(conn, identity->channel))
 	{
-		identity->cluster = etcd_survey_read(etcd, heard);
+		identity->cluster = etcd_survey_read(conn, heard);
 		if (identity->cluster == 0)
 		{
 			etcd_identity_close(identity);
@@ -215,7 +210,7 @@ on_cluster(Etcd *etcd, Identity *identity, const ZklEtcdHeard *heard)
 
 /* Process what has arrived, if there is a connection. */
 void
-etcd_identity_receive(Etcd *etcd, Identity *identity)
+etcd_identity_receive(Connection *conn, Identity *identity)
 {
 	ZklEtcdHeard heard;
 
@@ -224,9 +219,9 @@ etcd_identity_receive(Etcd *etcd, Identity *identity)
 	while (identity->channel != NULL && zkl_etcd_channel_next(identity->channel, &heard))
 	{
 		if (identity->step == IDENTITY_CLUSTER)
-			on_cluster(etcd, identity, &heard);
+			on_cluster(conn, identity, &heard);
 		else if (heard.kind == ZKL_ETCD_HEARD_ANSWER)
-			on_response(etcd, identity, &heard);
+			on_response(conn, identity, &heard);
 		else if (heard.kind == ZKL_ETCD_HEARD_BROKEN)
 			etcd_identity_close(identity);
 	}

@@ -7,7 +7,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "etcd/majority.h"
+#include "etcd/connection/majority.h"
 
 static bool
 has_majority(const ZklEtcdVote *votes, int n, uint64_t cluster, bool only_firm)

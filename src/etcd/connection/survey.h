@@ -10,8 +10,8 @@
 #ifndef ZKL_ETCD_SURVEY_H
 #define ZKL_ETCD_SURVEY_H
 
-#include "etcd/identity.h"
-#include "etcd/majority.h"
+#include "etcd/connection/identity.h"
+#include "etcd/connection/majority.h"
 
 struct Survey
 {
@@ -28,10 +28,10 @@ struct Survey
 	Identity	identities[];	/* one for each address */
 };
 
-extern Survey *etcd_survey_start(Etcd *etcd, ZklTime now);
-extern void etcd_survey_receive(Etcd *etcd, Survey *survey);
-extern bool etcd_survey_advance(Etcd *etcd, Survey *survey, ZklTime now);
-extern ZklTime etcd_survey_next(const Etcd *etcd, const Survey *survey, ZklTime now);
+extern Survey *etcd_survey_start(Connection *conn, ZklTime now);
+extern void etcd_survey_receive(Connection *conn, Survey *survey);
+extern bool etcd_survey_advance(Connection *conn, Survey *survey, ZklTime now);
+extern ZklTime etcd_survey_next(const Connection *conn, const Survey *survey, ZklTime now);
 extern void etcd_survey_free(Survey *survey);
 
 #endif							/* ZKL_ETCD_SURVEY_H */
