@@ -373,24 +373,11 @@ static int64
 token_of_lock(const char *resource)
 {
 	char		name[ZKL_NAME_MAX + 1];
-	ZklHold    *hold;
 
 	if (zkl_nholds == 0)
 		return 0;
 	zkl_check_resource(resource, name);
-	hold = zkl_holds_find(name);
-	if (hold == NULL || hold->state == ZKL_HOLD_RELEASED)
-		return 0;
-	if (!zkl_guard_is_certain(hold))
-		zkl_guard_raise(hold);
-	if (!mode_fences(hold->mode))
-		ereport(ERROR,
-				(errcode(ZKL_ERRCODE_FENCING_TOKEN_MISSING),
-				 errmsg("no fencing token for \"%s\"", resource),
-				 errdetail("This backend holds the lock in mode \"%s\", in which others may hold it at the same time.",
-						   zkl_mode_name(hold->mode)),
-				 errhint("Acquire the lock in mode \"exclusive\" or \"write\".")));
-	return hold->token;
+	return zkl_guard_fencing_token(name, false);
 }
 
 static void

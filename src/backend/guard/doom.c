@@ -236,6 +236,42 @@ zkl_guard_raise(const ZklHold *hold)
 	pg_unreachable();
 }
 
+const ZklHold *
+zkl_guard_token_hold(const char *name, bool required)
+{
+	const ZklHold *hold = zkl_holds_find(name);
+
+	if (hold != NULL && hold->state != ZKL_HOLD_RELEASED)
+	{
+		if (!zkl_guard_is_certain(hold))
+			zkl_guard_raise(hold);
+		return hold;
+	}
+	if (required)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("lock \"%s\" is not held by this backend", zkl_text_for_message(name)),
+				 errhint("Acquire it with zk_lock_acquire or zk_xact_lock_acquire first.")));
+	return NULL;
+}
+
+int64
+zkl_guard_fencing_token(const char *name, bool required)
+{
+	const ZklHold *hold = zkl_guard_token_hold(name, required);
+
+	if (hold == NULL)
+		return 0;
+	if (hold->mode != ZKL_MODE_EXCLUSIVE && hold->mode != ZKL_MODE_WRITE)
+		ereport(ERROR,
+				(errcode(ZKL_ERRCODE_FENCING_TOKEN_MISSING),
+				 errmsg("no fencing token for \"%s\"", zkl_text_for_message(name)),
+				 errdetail("This backend holds the lock in mode \"%s\", in which others may hold it at the same time.",
+						   zkl_mode_name(hold->mode)),
+				 errhint("Acquire the lock in mode \"exclusive\" or \"write\".")));
+	return hold->token;
+}
+
 const PlannedStmt *
 zkl_guard_statement(void)
 {

@@ -76,6 +76,15 @@ extern bool zkl_guard_is_certain(const ZklHold *hold);
 /* zkl_guard_check(), and then: is this hold certain? With one look at the clock. */
 extern bool zkl_guard_check_hold(const ZklHold *hold);
 
+/*
+ * Returns the hold whose token this backend may use, or NULL if it does not hold the lock. Raises
+ * ZK001 if the hold is not certain. With "required", raises 55000 instead of returning NULL.
+ */
+extern const ZklHold *zkl_guard_token_hold(const char *name, bool required);
+
+/* The same token for fencing, or 0. Raises ZK004 if others can hold the lock concurrently. */
+extern int64 zkl_guard_fencing_token(const char *name, bool required);
+
 /* Raise ZK001 for this hold. */
 pg_noreturn extern void zkl_guard_raise(const ZklHold *hold);
 

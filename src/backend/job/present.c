@@ -190,7 +190,6 @@ zkl_fence_present_remote(PG_FUNCTION_ARGS)
 {
 	char		name[ZKL_NAME_MAX + 1];
 	char	   *resource;
-	const ZklHold *hold;
 	const Presentation *earlier;
 	int64		token;
 
@@ -204,22 +203,7 @@ zkl_fence_present_remote(PG_FUNCTION_ARGS)
 	zkl_target_check(PG_GETARG_OID(0));
 
 	zkl_guard_check();
-	hold = zkl_holds_find(name);
-	if (hold == NULL || hold->state == ZKL_HOLD_RELEASED)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("lock \"%s\" is not held by this backend", resource),
-				 errhint("Acquire it with zk_lock_acquire or zk_xact_lock_acquire first.")));
-	if (!zkl_guard_is_certain(hold))
-		zkl_guard_raise(hold);
-	if (hold->mode == ZKL_MODE_READ)
-		ereport(ERROR,
-				(errcode(ZKL_ERRCODE_FENCING_TOKEN_MISSING),
-				 errmsg("no fencing token for \"%s\"", resource),
-				 errdetail("This backend holds the lock in mode \"read\", in which others may hold it at the same time."),
-				 errhint("Acquire the lock in mode \"exclusive\" or \"write\".")));
-
-	token = hold->token;
+	token = zkl_guard_fencing_token(name, true);
 	earlier = find_presentation(PG_GETARG_OID(0), resource, token);
 	(void) SPI_connect();
 	if (earlier != NULL && earlier->rollbacks != rollbacks)

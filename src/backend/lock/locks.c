@@ -177,15 +177,7 @@ zkl_fencing_token(PG_FUNCTION_ARGS)
 	zkl_refuse_wrong_process();
 	zkl_name_argument(fcinfo, name);
 	zkl_guard_check();
-	hold = zkl_holds_find(name);
-	if (hold == NULL || hold->state == ZKL_HOLD_RELEASED)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("lock \"%s\" is not held by this backend", zkl_text_for_message(name)),
-				 errhint("Acquire it with zk_lock_acquire or zk_xact_lock_acquire first.")));
-	if (!zkl_guard_is_certain(hold))
-		zkl_guard_raise(hold);
-	PG_RETURN_INT64(hold->token);
+	PG_RETURN_INT64(zkl_guard_token_hold(name, true)->token);
 }
 
 /* zk_lock_is_held(name text) returns boolean */
