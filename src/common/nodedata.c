@@ -467,82 +467,46 @@ skip_value(Reader *r, int depth)
 	return take(r, object ? '}' : ']');
 }
 
+typedef struct Object
+{
+	ZklNodeData *data;
+	bool		has_server;
+} Object;
+
 /*
- * Take the whole object. Of a key that comes twice the last one counts, as in
+ * Take a member of the object. Of a key that comes twice the last one counts, as in
  * jsonb, also if that one has no value for us.
  */
 static bool
-take_object(Reader *r, ZklNodeData *data, bool *has_server)
+take_member(const char *key, const char *value, size_t len, void *arg)
 {
-	*has_server = false;
-	skip_space(r);
-	if (!take(r, '{'))
-		return false;
-	skip_space(r);
-	if (!take(r, '}'))
+	Object	   *object = arg;
+	ZklNodeData *data = object->data;
+	Reader		r = {value, value + len};
+
+	for (size_t i = 0; i < NFIELDS; i++)
 	{
-		do
-		{
-			char		key[16];	/* longer than any that we know */
-			size_t		i = 0;
+		char	   *text = (char *) data + fields[i].offset;
 
-			skip_space(r);
-			if (!take_string(r, key, sizeof(key)))
-				return false;
-			skip_space(r);
-			if (!take(r, ':'))
-				return false;
-			skip_space(r);
-
-			while (i < NFIELDS && strcmp(key, fields[i].key) != 0)
-				i++;
-			if (i < NFIELDS)
-			{
-				char	   *text = (char *) data + fields[i].offset;
-				bool		is_string = r->at < r->end && *r->at == '"';
-
-				text[0] = '\0';
-				if (is_string)
-				{
-					if (!take_string(r, text, fields[i].size))
-						return false;
-				}
-				else if (!skip_value(r, 1))
-					return false;
-				if (i == 0)
-					*has_server = is_string;
-			}
-			else if (strcmp(key, "pid") == 0 || strcmp(key, "timeout") == 0 ||
-					 strcmp(key, "leases") == 0)
-			{
-				int		   *number = key[0] == 'p' ? &data->pid :
-					key[0] == 't' ? &data->timeout : &data->permits;
-
-				*number = 0;
-				if (r->at < r->end && *r->at >= '0' && *r->at <= '9')
-				{
-					if (!take_number(r, number))
-						return false;
-				}
-				else if (!skip_value(r, 1))
-					return false;
-			}
-			else if (!skip_value(r, 1))
-				return false;
-			skip_space(r);
-		} while (take(r, ','));
-		if (!take(r, '}'))
-			return false;
+		if (strcmp(key, fields[i].key) != 0)
+			continue;
+		text[0] = '\0';
+		if (i == 0)
+			object->has_server = *value == '"';
+		return *value != '"' || take_string(&r, text, fields[i].size);
 	}
-	skip_space(r);
-	return r->at == r->end;
+	if (strcmp(key, "pid") == 0 || strcmp(key, "timeout") == 0 || strcmp(key, "leases") == 0)
+	{
+		/* any other value gives 0 */
+		(void) take_number(&r, key[0] == 'p' ? &data->pid : key[0] == 't' ? &data->timeout : &data->permits);
+	}
+	return true;
 }
 
 bool
 zkl_nodedata_read(const char *bytes, size_t len, ZklNodeData *data)
 {
-	Reader		r;
-	bool		has_server;
+	Object		object = {.data = data};
 	size_t		at = 0;
 	size_t		used;
 
@@ -552,9 +516,7 @@ zkl_nodedata_read(const char *bytes, size_t len, ZklNodeData *data)
 	if (len > ZKL_NODEDATA_SIZE)
 		len = ZKL_NODEDATA_SIZE;
 
-	r.at = bytes;
-	r.end = bytes + len;
-	if (take_object(&r, data, &has_server) && has_server)
+	if (zkl_json_members(bytes, len, take_member, &object) && object.has_server)
 		return true;
 
 	/* what was found before the mistake is no better than the rest */
