@@ -156,12 +156,18 @@ zkl_check_resource(const char *given, char name[ZKL_NAME_MAX + 1])
 }
 
 void
-zkl_name_argument(FunctionCallInfo fcinfo, char name[ZKL_NAME_MAX + 1])
+zkl_require_argument(FunctionCallInfo fcinfo, int argno, const char *what)
 {
-	if (PG_ARGISNULL(0))
+	if (PG_ARGISNULL(argno))
 		ereport(ERROR,
 				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("lock name must not be null")));
+				 errmsg("%s must not be null", what)));
+}
+
+void
+zkl_name_argument(FunctionCallInfo fcinfo, char name[ZKL_NAME_MAX + 1])
+{
+	zkl_require_argument(fcinfo, 0, "lock name");
 	zkl_check_name(text_to_cstring(PG_GETARG_TEXT_PP(0)), name);
 }
 
@@ -172,10 +178,7 @@ zkl_mode_argument(FunctionCallInfo fcinfo, int argno)
 	char	   *folded;
 	ZklMode		mode;
 
-	if (PG_ARGISNULL(argno))
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("lock mode must not be null")));
+	zkl_require_argument(fcinfo, argno, "lock mode");
 	given = text_to_cstring(PG_GETARG_TEXT_PP(argno));
 	folded = asc_tolower(given, strlen(given));
 	if (strcmp(folded, "shared") == 0)
@@ -206,10 +209,7 @@ interval_ms(Interval *interval, const char *what, const char *hint)
 int
 zkl_patience_argument(FunctionCallInfo fcinfo, int argno)
 {
-	if (PG_ARGISNULL(argno))
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("patience must not be null")));
+	zkl_require_argument(fcinfo, argno, "patience");
 	return interval_ms(PG_GETARG_INTERVAL_P(argno), "patience",
 					   "Specify how long the holder may take to release the lock, such as '5 s'. With '0', a third-party client loses the lock immediately.");
 }
@@ -228,10 +228,7 @@ zkl_tick_argument(FunctionCallInfo fcinfo, int argno)
 {
 	TimestampTz tick;
 
-	if (PG_ARGISNULL(argno))
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("tick must not be null")));
+	zkl_require_argument(fcinfo, argno, "tick");
 	tick = PG_GETARG_TIMESTAMPTZ(argno);
 	if (TIMESTAMP_NOT_FINITE(tick))
 		ereport(ERROR,

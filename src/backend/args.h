@@ -30,6 +30,9 @@ extern void zkl_check_shown_name(const char *given, char name[ZKL_NAME_MAX + 1])
 /* The same for a resource, which has the name of the lock that it is fenced by. */
 extern void zkl_check_resource(const char *given, char name[ZKL_NAME_MAX + 1]);
 
+/* Raises 22004 if the argument is null. "what" names it in the message. */
+extern void zkl_require_argument(FunctionCallInfo fcinfo, int argno, const char *what);
+
 /* Arguments of SQL functions, or an error: the first as a lock's name, this one as a
  * mode, and as a timeout in ms, where NULL means zklock.acquire_timeout. */
 extern void zkl_name_argument(FunctionCallInfo fcinfo, char name[ZKL_NAME_MAX + 1]);

@@ -34,10 +34,7 @@ zkl_queue_argument(FunctionCallInfo fcinfo, char name[ZKL_NAME_MAX + 1])
 	char	   *given;
 	size_t		stem;
 
-	if (PG_ARGISNULL(0))
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("lock name must not be null")));
+	zkl_require_argument(fcinfo, 0, "lock name");
 	given = text_to_cstring(PG_GETARG_TEXT_PP(0));
 	stem = zkl_name_stem(given, strlen(given));
 	zkl_check_shown_name(pnstrdup(given, stem), name);

@@ -743,10 +743,7 @@ zkl_fence_guard(PG_FUNCTION_ARGS)
 char *
 zkl_resource_argument(FunctionCallInfo fcinfo)
 {
-	if (PG_ARGISNULL(0))
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("resource must not be null")));
+	zkl_require_argument(fcinfo, 0, "resource");
 	return text_to_cstring(PG_GETARG_TEXT_PP(0));
 }
 

@@ -194,10 +194,8 @@ zkl_fence_present_remote(PG_FUNCTION_ARGS)
 	int64		token;
 
 	zkl_refuse_wrong_process();
-	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("%s must not be null", PG_ARGISNULL(0) ? "target" : "resource")));
+	zkl_require_argument(fcinfo, 0, "target");
+	zkl_require_argument(fcinfo, 1, "resource");
 	resource = text_to_cstring(PG_GETARG_TEXT_PP(1));
 	zkl_check_resource(resource, name);
 	zkl_target_check(PG_GETARG_OID(0));

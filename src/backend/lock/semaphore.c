@@ -41,10 +41,7 @@ acquire_number(FunctionCallInfo fcinfo, bool try, const char *procedure)
 
 	zkl_refuse_wrong_process();
 	semaphore_argument(fcinfo, name);
-	if (PG_ARGISNULL(1))
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("number of leases must not be null")));
+	zkl_require_argument(fcinfo, 1, "number of leases");
 	permits = PG_GETARG_INT32(1);
 	if (permits < 1)
 		ereport(ERROR,

@@ -44,10 +44,7 @@ names_argument(FunctionCallInfo fcinfo)
 {
 	ArrayType  *array;
 
-	if (PG_ARGISNULL(0))
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("lock names must not be null")));
+	zkl_require_argument(fcinfo, 0, "lock names");
 	array = PG_GETARG_ARRAYTYPE_P(0);
 	if (ARR_NDIM(array) > 1)
 		ereport(ERROR,
