@@ -10,19 +10,16 @@ use Time::HiRes qw(time);
 use PostgreSQL::Test::Utils;
 use ZkTest;
 
-my $with_etcd = -e 'src/etcd/cluster.c';
-plan skip_all => 'there is no src/etcd yet' if on_etcd() && !$with_etcd;
-
 my $seconds = $ENV{CONFORM_SECONDS} || 40;
 my $seed = $ENV{CONFORM_SEED} || int(rand(1_000_000)) + 1;
 my $zk = coordinator(nodes => 3, proxy => 1, tick => 500)->start;
 
 my $program = PostgreSQL::Test::Utils::tempdir('conform') . '/conform';
-my @sources = (map({ "test/conformance/$_.c" } qw(conform drive order)), files_below('src/zookeeper', qr/\.c$/), $with_etcd ? files_below('src/etcd', qr/\.c$/) : (),
+my @sources = (map({ "test/conformance/$_.c" } qw(conform drive order)), files_below('src/zookeeper', qr/\.c$/), files_below('src/etcd', qr/\.c$/),
 	map({ "src/common/$_.c" } qw(contender events hosts lockname nodedata readfile resolve slew)));
 is(system('cc', '-std=gnu11', '-g', '-O1', '-fsanitize=address,undefined', '-fno-sanitize-recover=all',
-		'-D_GNU_SOURCE', '-DTHREADED', $with_etcd ? '-DWITH_ETCD' : (), '-Isrc', '-Itest/conformance', '-o', $program, @sources,
-		'-lzookeeper_mt', $with_etcd ? qw(-lprotobuf-c -lnghttp2 -lssl -lcrypto) : (), '-lpthread'), 0, 'the implementation is built without PostgreSQL');
+		'-D_GNU_SOURCE', '-DTHREADED', '-DWITH_ETCD', '-Isrc', '-Itest/conformance', '-o', $program, @sources,
+		'-lzookeeper_mt', qw(-lprotobuf-c -lnghttp2 -lssl -lcrypto), '-lpthread'), 0, 'the implementation is built without PostgreSQL');
 
 # Faults in turn, each followed by a time of rest: what is seen must not only be trouble.
 my @faults = (
@@ -44,10 +41,10 @@ my $round = 0;
 while (time < $until - 10)
 {
 	my ($name, $begin, $end, $lasts) = @{ $faults[ $round++ % @faults ] };
-	poll_until(sub { 0 }, 2);
+	sleep 2;
 	note $name;
 	$begin->();
-	poll_until(sub { 0 }, $lasts);
+	sleep $lasts;
 	$end->();
 }
 # The end comes without a connection: then much is let go, and asked, that has to wait for one.

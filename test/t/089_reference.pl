@@ -138,6 +138,7 @@ same([ $reference =~ /\b(Zklock[A-Z]\w+)/g ], [ keys %events ], 'wait events');
 # What any page names
 my %known = map { $_ => 1 } map({ /^(\w+)/ } @functions), map({ /^(\w+)/ } @columns), map({ /^([\w.]+)/ } @settings);
 my %column = map { /^(\w+): \| `(\w+)`/ ? ("$1.$2" => 1) : () } @columns;
+my %own_code = map { /^(\w+)/ ? ($1 => 1) : () } values %own;
 my %views = map { /^(\w+)/ ? ($1 => 1) : () } @columns;
 my %argument = map { my ($name, $arguments) = /^(\w+)\((.*)\)/; ($name => { map { $_ => 1 } $arguments =~ /(?:^|, )(?:IN |INOUT )?(\w+) /g }) } @functions;
 foreach my $page (@pages)
@@ -145,9 +146,9 @@ foreach my $page (@pages)
 	my $text = $page{$page};
 	my @wrong = grep { !$known{$_} } $text =~ /\b(zk_\w*[a-z])\b(?!\*)/g;
 	# files are called zklock, too
-	push @wrong, grep { !$known{$_} } $text =~ m{(?<![\w/-])(zklock\.(?!(?:control|credentials|sql|so|conf|crt|key)\b)[a-z]\w+)}g;
+	push @wrong, grep { !$known{$_} } $text =~ m{(?<![\w/-])(zklock\.(?!(?:control|credentials|sql|so|conf|crt|key)\b)[a-z]\w++)(?!\*)}g;
 	push @wrong, grep { $views{ s/\..*//r } && !$column{$_} } $text =~ /\b(zk_\w+\.[a-z_]+)\b(?!\()/g;
-	push @wrong, grep { !$own{ (grep { $own{$_} =~ /^\Q$1\E / } keys %own)[0] // '' } } $text =~ /\b(ZK\d{3})\b/g;
+	push @wrong, grep { !$own_code{$_} } $text =~ /\b(ZK\d{3})\b/g;
 	while ($text =~ /\b(zk_\w+)\(([^()]*?)(\w+) => /g)
 	{
 		push @wrong, "$1($3 =>)" unless !$argument{$1} || $argument{$1}{$3};
