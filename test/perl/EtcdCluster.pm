@@ -157,9 +157,9 @@ sub _join
 	my ($self, $node) = @_;
 	my ($old) = grep { ($_->{name} // '') eq "m$node" } $self->member_list;
 	# both are refused until the others have seen that all of them are there
-	poll(sub { !$old || !defined $self->v3('cluster/member/remove', { ID => $old->{ID} })->{error} }, 20)
+	poll(sub { !$old || !defined $self->v3('cluster/member/remove', { ID => $old->{ID} })->{error} })
 	  or croak "m$node is not removed";
-	poll(sub { !defined $self->v3('cluster/member/add', { peerURLs => [ $self->_peer_url($node) ] })->{error} }, 20)
+	poll(sub { !defined $self->v3('cluster/member/add', { peerURLs => [ $self->_peer_url($node) ] })->{error} })
 	  or croak "m$node is not taken as a member";
 	$self->{joins}{$node} = [ $self->all ];
 	return;
@@ -270,7 +270,7 @@ sub move_leader
 	return if $leader == $node;
 	my $id = ($self->status($node) // croak "node $node does not answer")->{header}{member_id};
 	$self->v3_ok('maintenance/transfer-leadership', { targetID => $id }, node => $leader);
-	poll(sub { ($self->leader // 0) == $node }, 10) or croak "node $node does not lead";
+	poll(sub { ($self->leader // 0) == $node }) or croak "node $node does not lead";
 	return;
 }
 
@@ -302,7 +302,7 @@ sub freeze_disk
 		  or POSIX::_exit(127);
 	}
 	$self->{disk}{$node} = $strace;
-	poll(sub { !grep { ZkProcess::read_file("$_/status") !~ /^TracerPid:\t$strace$/m } glob "/proc/$pid/task/*" }, 10)
+	poll(sub { !grep { ZkProcess::read_file("$_/status") !~ /^TracerPid:\t$strace$/m } glob "/proc/$pid/task/*" })
 	  or croak "strace does not trace node $node";
 	return;
 }

@@ -79,7 +79,7 @@ SELECT wait_event_type = 'Lock' OR wait_event = 'SafeSnapshot'
 	OR EXISTS (SELECT FROM zk_locks l WHERE l.pid = a.pid AND state = 'waiting' AND ahead > 0)
 FROM pg_stat_activity a WHERE pid = @{[$actor->{session}->backend]}
 END
-			}, 20) // die "does not wait: $sql: " . ($actor->{session}->wait(0) // 'no answer');
+			}) // die "does not wait: $sql: " . ($actor->{session}->wait(0) // 'no answer');
 	}
 	return;
 }
@@ -125,7 +125,7 @@ sub is_deadlock
 	like($victim->{answer}, qr/ERROR:  40P01: deadlock detected\n/, "$what: for whoever asked last");
 	note sprintf '%s: %.2f s', $what, $victim->{took} // -1;
 	leave(@actors);
-	is(nodes_left($zk, 10), 0, "$what: no lock is left");
+	is(nodes_left($zk, $PostgreSQL::Test::Utils::timeout_default), 0, "$what: no lock is left");
 	return;
 }
 

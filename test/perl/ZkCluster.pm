@@ -231,7 +231,7 @@ sub freeze_node
 	my $pid = $self->{pid}{$node} or croak "node $node is not running";
 	kill 'STOP', $pid;
 	# The signal is only on its way; a thread may run for a moment yet.
-	poll(sub { process_state($pid) eq 'T' }, 5) or croak "node $node does not stop";
+	poll(sub { process_state($pid) eq 'T' }) or croak "node $node does not stop";
 	$self->{state}{$node} = 'frozen';
 	return;
 }
@@ -322,7 +322,7 @@ sub followers
 
 Wait until node $n serves; until all nodes that are neither killed nor frozen do,
 with one leader. Croaks with the end of the log when that takes longer than
-$timeout seconds (default 60).
+$timeout seconds (default: that of poll() in ZkProcess).
 
 =cut
 
@@ -364,7 +364,7 @@ sub _wait_for
 			}
 			return $condition->();
 		},
-		$timeout // 60);
+		$timeout);
 	croak "$complaint:\n" . join '', map { $self->log_tail($_) } $self->all unless $ok;
 	return;
 }

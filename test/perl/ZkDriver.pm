@@ -112,7 +112,7 @@ sub answer
 	my $line = '';
 	until ($line =~ s/\n\z//)
 	{
-		croak "$self->{name} does not answer" unless IO::Select->new($self->{out})->can_read(60);
+		croak "$self->{name} does not answer" unless IO::Select->new($self->{out})->can_read($PostgreSQL::Test::Utils::timeout_default);
 		sysread $self->{out}, $line, 4096, length $line or croak "$self->{name} has exited";
 	}
 	return $line;

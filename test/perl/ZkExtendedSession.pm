@@ -18,6 +18,7 @@ package ZkExtendedSession;
 use strict;
 use warnings;
 
+use PostgreSQL::Test::Utils ();
 use Carp;
 
 use ZkWire;
@@ -77,7 +78,7 @@ sub answered { my ($self) = @_; return $self->receive(0); }
 sub wait    ## no critic (ProhibitBuiltinHomonyms)
 {
 	my ($self, $timeout) = @_;
-	return $self->receive($timeout // 60) ? $self->{answer} : undef;
+	return $self->receive($timeout // $PostgreSQL::Test::Utils::timeout_default) ? $self->{answer} : undef;
 }
 
 sub query

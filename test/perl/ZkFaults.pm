@@ -255,8 +255,7 @@ sub make_room
 			$zk->v3('kv/compaction', { revision => $revision, physical => JSON::PP::true }, timeout => 3);
 			$zk->v3('maintenance/defragment', {}, node => $_, timeout => 3) foreach grep { $is_large->($_) } $zk->all;
 			return eval { $zk->disarm; !(grep { $is_large->($_) } $zk->all) && !$zk->alarms };
-		},
-		60) // die 'the database stays full';
+		}) // die 'the database stays full';
 	return;
 }
 

@@ -249,7 +249,7 @@ sub begin_states
 		}
 		$s->{run}{$state} = { lock => $lock, holder => $holder };
 	}
-	poll_until(sub { contenders($zk, $s->{run}{procedure}{lock}) == 1 }, 10) // croak "$what: no node of the procedure";
+	poll_until(sub { contenders($zk, $s->{run}{procedure}{lock}) == 1 }) // croak "$what: no node of the procedure";
 	foreach my $state (@names)
 	{
 		my $waiter = $s->{run}{$state}{waiter} = ZkTest::Session->new($s->{other}, name => $state);
@@ -257,7 +257,7 @@ sub begin_states
 	}
 	foreach my $r (values %{ $s->{run} })
 	{
-		poll_until(sub { contenders($zk, $r->{lock}) == 2 }, 10) // croak "$r->{lock}: no node of the waiter";
+		poll_until(sub { contenders($zk, $r->{lock}) == 2 }) // croak "$r->{lock}: no node of the waiter";
 	}
 
 	# Whoever is to be busy is, the parallel query with somebody's help.
@@ -274,7 +274,7 @@ SELECT string_agg(name, ',' ORDER BY name COLLATE "C") FROM (
 	UNION SELECT 'a parallel worker' FROM pg_stat_activity WHERE backend_type = 'parallel worker') AS busy
 END
 			return $found eq join ',', sort 'a parallel worker', @busy;
-		}, 10) // croak "$what: busy are only $found";
+		}) // croak "$what: busy are only $found";
 	return;
 }
 
@@ -309,7 +309,7 @@ sub finish_holder
 	return if $r->{finished}++;
 	if ($end eq 'error')
 	{
-		like($r->{holder}->wait(10) // '', qr/ERROR:  ZK001: lock "\Q$r->{lock}\E" is lost/, "$what, $state: ZK001");
+		like($r->{holder}->wait // '', qr/ERROR:  ZK001: lock "\Q$r->{lock}\E" is lost/, "$what, $state: ZK001");
 	}
 	elsif ($end eq 'idle' && $states{$state}{alone} && $s->{expect} eq 'lapse')
 	{
@@ -319,7 +319,7 @@ sub finish_holder
 	{
 		my $then = $states{$state}{then};
 		$r->{holder}->send($then) unless $s->{resumed};
-		my $answer = $r->{holder}->wait(10) // 'no answer';
+		my $answer = $r->{holder}->wait // 'no answer';
 		if ($states{$state}{passes}) { is($answer, '', "$what, $state: $then succeeds"); }
 		else { like($answer, qr/ERROR:  ZK001: /, "$what, $state: $then fails"); }
 	}
@@ -479,7 +479,7 @@ sub judge_survival
 		}
 		elsif ($states{$state}{end} =~ /error/ || $states{$state}{feed})
 		{
-			unlike($holder->wait(20) // 'ERROR:  no answer', qr/ERROR:  (?!22012)|server closed/, "$what, $state: ends by itself");
+			unlike($holder->wait // 'ERROR:  no answer', qr/ERROR:  (?!22012)|server closed/, "$what, $state: ends by itself");
 		}
 		unlike($holder->query($then), qr/ERROR|server closed/, "$what, $state: $then") if $then =~ /FETCH|PREPARED|^\[/;
 		ok($states{$state}{commits} || !$waiter->answered, "$what, $state: the lock is held to the end");
@@ -497,7 +497,7 @@ sub judge_survival
 			# a claim outlives the transaction
 			is($holder->query('SELECT zk_lock_release_all()'), 1, "$what, $state: releases") if $states{$state}{claims};
 		}
-		like($waiter->wait(20) // '', qr/^\d+$/, "$what, $state: then the waiter is granted");
+		like($waiter->wait // '', qr/^\d+$/, "$what, $state: then the waiter is granted");
 	}
 	push @table, [ $what, sprintf 'went on for %d s and committed', $s->{lasts} ];
 	return;
@@ -510,7 +510,7 @@ sub clean_up
 	my $server = $s->{server};
 	my $run = $s->{run};
 
-	poll_until(sub { $server->psql('postgres', 'SELECT 1') == 0 }, 30) // croak "$what: the server does not come back";
+	poll_until(sub { $server->psql('postgres', 'SELECT 1') == 0 }) // croak "$what: the server does not come back";
 	$_->{holder}->kill_client, $_->{waiter}->quit foreach values %$run;
 	my $rows = $server->safe_psql('postgres',
 		q{SELECT string_agg(DISTINCT state COLLATE "C", ';') FROM work WHERE state <> 'procedure'});

@@ -176,7 +176,7 @@ sub start
 		ids => 0,
 		answers => {},
 	}, $class;
-	$self->_wait_for('-', 60) // croak "$kind does not connect, see $log_file";
+	$self->_wait_for('-', $PostgreSQL::Test::Utils::timeout_default) // croak "$kind does not connect, see $log_file";
 	return $self;
 }
 
@@ -383,7 +383,7 @@ sub revoke
 }
 
 sub take { my ($self) = @_; return _answer($self->{process}->_take($self->{id})); }
-sub answer { my ($self, $timeout) = @_; return _answer($self->{process}->_wait_for($self->{id}, $timeout // 10)); }
+sub answer { my ($self, $timeout) = @_; return _answer($self->{process}->_wait_for($self->{id}, $timeout // $PostgreSQL::Test::Utils::timeout_default)); }
 
 sub _answer
 {
@@ -445,7 +445,7 @@ sub answer
 {
 	my ($self, $timeout) = @_;
 	return unless $self->{expected};
-	my $text = $self->{session}->wait($timeout // 10) // return;
+	my $text = $self->{session}->wait($timeout) // return;
 	my $expected = delete $self->{expected};
 	if ($text !~ /ERROR|FATAL/)
 	{

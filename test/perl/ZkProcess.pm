@@ -111,11 +111,11 @@ sub process_state
 }
 
 # poll($condition, $timeout): wait until the condition is true; false when it is not within
-# $timeout seconds.
+# $timeout seconds. The default is that of PostgreSQL's test modules, which the demo runs without.
 sub poll
 {
 	my ($condition, $timeout) = @_;
-	my $until = time + $timeout;
+	my $until = time + ($timeout // ($ENV{PG_TEST_TIMEOUT_DEFAULT} || 180));
 	until ($condition->())
 	{
 		return 0 if time > $until;

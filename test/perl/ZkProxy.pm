@@ -26,7 +26,7 @@ sub new
 	make_path($directory);
 	my $self = bless { control => "$directory/control" }, $class;
 	$self->{pid} = start_kept($directory, "$directory/log", $^X, TEST_DIR . '/tools/zkproxy.pl', $self->{control}, @routes);
-	poll(sub { -S $self->{control} }, 10)
+	poll(sub { -S $self->{control} })
 	  or croak 'the proxy does not start: ' . (read_file("$directory/log") // '');
 	return $self;
 }
@@ -40,7 +40,7 @@ sub command
 	print $socket "@words\n";
 	# Not one long wait: a signal, such as a child's end, cuts it short.
 	my $select = IO::Select->new($socket);
-	poll(sub { $select->can_read(0.1) }, 5) or croak 'the proxy does not answer';
+	poll(sub { $select->can_read(0.1) }) or croak 'the proxy does not answer';
 	my $answer = <$socket> // '';
 	chomp $answer;
 	croak "proxy: @words: $answer" unless $answer =~ /^ok/;

@@ -6,7 +6,7 @@
 #	my $node = zk_server('a', $zk);
 #	my $session = ZkTest::Session->new($node);
 #	$session->send("SELECT zk_lock_acquire('x')");
-#	... $session->wait(5) ...
+#	... $session->wait ...
 #
 # What keeps the locks is chosen by $ENV{ZKLOCK_COORDINATOR}: zookeeper (the default) or etcd. A test
 # that is about zklock asks through what is here, and runs on both; one that is about ZooKeeper itself
@@ -31,6 +31,7 @@ use IPC::Run ();
 use Time::HiRes qw(time sleep);
 
 use PostgreSQL::Test::Cluster;
+use PostgreSQL::Test::Utils ();
 use Test::More ();
 use EtcdCluster;
 use ZkEnsemble;
@@ -39,9 +40,13 @@ use ZkProcess qw(process_state);
 our @EXPORT = qw(coordinator on_etcd zookeeper_only etcd_only $coordinator zk_server wait_for_lease wait_for_full_lease worker_of debug_worker postmaster_of processes_of shut_out move_to poll_until
   files_below shared_library instrumented begin_load end_load zk_pair_without_standby
   contenders queue in_mode hold_lock session_of expire_session heartbeats lock_directory lose wait_for_loss nodes_become nodes_left members
-  sql rows log_since timed_query waits_behind_others process_state ROOT);
+  sql rows log_since timed_query waits_behind_others process_state ever_faster_than ROOT BEFORE_RECHECK);
 
 use constant ROOT => '/zklock';
+
+# The timeout of a wait that must end by a notification. The worker also checks each queue every 15 s,
+# which would hide a lost notification from a longer wait.
+use constant BEFORE_RECHECK => 10;
 
 # A contender of ours: on ZooKeeper what Curator writes for an InterProcessMutex.
 my $uuid = qr/[0-9a-f]{8}-(?:[0-9a-f]{4}-){3}[0-9a-f]{12}/;
@@ -139,7 +144,7 @@ sub wait_for_lease
 				stderr => \$error, on_error_die => 0);
 			return $code == 0;
 		},
-		$timeout // 30) // croak "server " . $node->name . " got no lease: $error";
+		$timeout) // croak "server " . $node->name . " got no lease: $error";
 	return;
 }
 
@@ -226,7 +231,7 @@ sub move_to
 	return if $there->();
 	my @others = grep { $_ != $zk_node } $zk->all;
 	shut_out($zk, @others);
-	my $moved = poll_until($there, 20);
+	my $moved = poll_until($there);
 	$zk->proxy($_, 'accept') foreach @others;
 	croak "the worker does not move to node $zk_node" unless defined $moved;
 	wait_for_lease($_) foreach @nodes;
@@ -275,10 +280,12 @@ sub begin_load
 
 sub end_load { kill 'KILL', @_; waitpid $_, 0 foreach @_; return; }
 
-# Seconds until the condition came true, or undef when it did not within $timeout.
+# Seconds until the condition came true, or undef when it did not within $timeout. The default
+# is PostgreSQL's; see the rule for time in test/README.
 sub poll_until
 {
 	my ($condition, $timeout) = @_;
+	$timeout //= $PostgreSQL::Test::Utils::timeout_default;
 	my $start = time;
 	until ($condition->())
 	{
@@ -286,6 +293,14 @@ sub poll_until
 		sleep 0.01;
 	}
 	return time - $start;
+}
+
+# ever_faster_than($seconds, $attempt): repeat $attempt, which returns the seconds that it took, until it
+# takes less than $seconds. This shows that a timer of that length is not involved, on a busy machine too.
+sub ever_faster_than
+{
+	my ($seconds, $attempt) = @_;
+	return defined poll_until(sub { $attempt->() < $seconds });
 }
 
 # Where the contenders for a lock are: the names in it are what ls() of the coordinator gives, and
@@ -372,7 +387,7 @@ sub lose
 	my ($holder) = queue($zk, $lock);
 	$zk->delete(lock_directory($lock) . "/$holder");
 	return unless $node;
-	poll_until(sub { sql($node, "SELECT count(*) FROM zk_locks WHERE name = '$lock' AND state = 'held'") eq '0' }, 5)
+	poll_until(sub { sql($node, "SELECT count(*) FROM zk_locks WHERE name = '$lock' AND state = 'held'") eq '0' })
 	  // croak "the loss of $lock is not noticed";
 	return;
 }
@@ -405,7 +420,7 @@ sub nodes_left
 	poll_until(
 		sub {
 			# Many thousand nodes take longer to list than a client of the tests waits by default.
-			$n = grep { $_ =~ $exclusive && $_ !~ m{/lease-of-} } $zk->lsr(ROOT, timeout => 60);
+			$n = grep { $_ =~ $exclusive && $_ !~ m{/lease-of-} } $zk->lsr(ROOT, timeout => $PostgreSQL::Test::Utils::timeout_default);
 			return $n == 0;
 		},
 		$timeout // 0);
@@ -464,7 +479,7 @@ sub waits_behind_others
 		sub {
 			$session->answered
 			  || $observer->query('SELECT cardinality(pg_blocking_pids(' . $session->backend . ')) > 0') eq 't';
-		}, 10)
+		})
 	  && !$session->answered;
 }
 
@@ -580,7 +595,7 @@ sub feed
 sub wait
 {
 	my ($self, $timeout) = @_;
-	my $until = time + ($timeout // 60);
+	my $until = time + ($timeout // $PostgreSQL::Test::Utils::timeout_default);
 	while (1)
 	{
 		if ($self->{buffer} =~ s/^(.*?)\Q$self->{mark}\E\n//s)

@@ -94,6 +94,6 @@ foreach my $node (@nodes)
 {
 	unlike(slurp_file($node->logfile), qr/PANIC|was terminated by signal/, $node->name . ' had no crash');
 }
-ok(defined poll_until(sub { !contenders($zk, 'exclusion/counter') }, 2), 'no node is left');
+ok(defined poll_until(sub { !contenders($zk, 'exclusion/counter') }), 'no node is left');
 
 done_testing();

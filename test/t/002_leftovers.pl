@@ -1,5 +1,5 @@
 # Nothing leaks: while a backend holds or waits there is exactly one node of its in the
-# lock's directory, and however that ends there is none two seconds later.
+# lock's directory, and however that ends there is none soon afterwards.
 
 use strict;
 use warnings;
@@ -9,8 +9,6 @@ use Time::HiRes qw(time);
 use ZkTest;
 
 # What the design promises for every way of ending but the death of a whole server.
-use constant LIMIT => 2;
-
 my $zk = coordinator(tick => 500)->start;
 my $node = zk_server('a', $zk);
 my $lock_number = 0;
@@ -20,10 +18,10 @@ my $lock_number = 0;
 sub is_clean
 {
 	my ($lock, $what) = @_;
-	my $took = nodes_become($zk, $lock, 0, LIMIT);
+	my $took = nodes_become($zk, $lock, 0, BEFORE_RECHECK);
 	ok(defined $took, "$what: no node is left")
 	  or diag join "\n", contenders($zk, $lock);
-	diag sprintf '%s took %.2f s', $what, $took if defined $took && $took > LIMIT / 2;
+	diag sprintf '%s took %.2f s', $what, $took if defined $took && $took > 1;
 	return;
 }
 
@@ -98,10 +96,10 @@ foreach my $case (@waiters)
 	my $waiter = ZkTest::Session->new($node, name => 'waiter');
 	$waiter->query($set) if $set;
 	$waiter->send("SELECT zk_lock_acquire('$lock')");
-	ok(defined nodes_become($zk, $lock, 2, 5), "$what: one node for the waiter");
+	ok(defined nodes_become($zk, $lock, 2), "$what: one node for the waiter");
 	$end->($waiter);
-	like($waiter->wait(5), $error, "$what: the wait ended as it should") if $error;
-	ok(defined nodes_become($zk, $lock, 1, LIMIT), "$what: only the holder's node is left")
+	like($waiter->wait, $error, "$what: the wait ended as it should") if $error;
+	ok(defined nodes_become($zk, $lock, 1, BEFORE_RECHECK), "$what: only the holder's node is left")
 	  or diag join "\n", contenders($zk, $lock);
 
 	$holder->query("SELECT zk_lock_release('$lock')");
@@ -131,15 +129,15 @@ foreach my $i (1 .. 100)
 is($timeouts, 100, 'a waiter times out a hundred times');
 # One request's node may be on its way out while the next one's is made.
 cmp_ok($most, '<=', 3, 'requests leave no trail of nodes');
-ok(defined nodes_become($zk, $lock, 1, LIMIT), 'only the holder is left')
+ok(defined nodes_become($zk, $lock, 1, BEFORE_RECHECK), 'only the holder is left')
   or diag join "\n", contenders($zk, $lock);
 
 # A waiter whose connection closes with the rest of a transaction behind it, and the
 # holder's, all at once.
 $waiter->send("SELECT zk_lock_acquire('$lock')");
-ok(defined nodes_become($zk, $lock, 2, 5), 'waiting again');
+ok(defined nodes_become($zk, $lock, 2), 'waiting again');
 $holder->quit;
-like($waiter->wait(5), qr/^\d+$/, 'the waiter gets the lock when the holder goes');
+like($waiter->wait, qr/^\d+$/, 'the waiter gets the lock when the holder goes');
 # All this was seen through our own small program: the coordinator's shell has the last word.
 {
 	my $listed = sub {
@@ -149,14 +147,14 @@ like($waiter->wait(5), qr/^\d+$/, 'the waiter gets the lock when the holder goes
 	};
 	my $second = ZkTest::Session->new($node, name => 'second');
 	$second->send("SELECT zk_lock_acquire('$lock')");
-	ok(defined nodes_become($zk, $lock, 2, 5), 'a holder and a waiter');
+	ok(defined nodes_become($zk, $lock, 2), 'a holder and a waiter');
 	my $node_name = on_etcd() ? qr{\Q@{[ ROOT ]}/$lock\E//[0-9a-f]{16}-[0-9a-f]+}
 	  : qr/_c_[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}-lock-\d{10}/;
 	like($listed->(), qr/\A\n*$node_name\n+$node_name\n+\z/, 'the shell: two nodes and nothing else');
 	$second->kill_client;
 	$node->safe_psql('postgres', 'SELECT pg_terminate_backend(' . $second->backend . ')');
 	$waiter->quit;
-	ok(defined nodes_become($zk, $lock, 0, LIMIT), 'both gone');
+	ok(defined nodes_become($zk, $lock, 0, BEFORE_RECHECK), 'both gone');
 	is($listed->(), '', 'the shell: nothing');
 }
 is_clean($lock, 'everybody gone');
@@ -170,6 +168,6 @@ $last->query("SELECT zk_lock_acquire('leftovers/shutdown')");
 is(scalar $zk->ls(ROOT . '/.zklock'), 1, 'the server has its member node');
 $node->stop('fast');
 is_clean('leftovers/shutdown', 'fast shutdown');
-ok(defined poll_until(sub { !$zk->ls(ROOT . '/.zklock') }, LIMIT), 'and its member node is gone');
+ok(defined poll_until(sub { !$zk->ls(ROOT . '/.zklock') }, BEFORE_RECHECK), 'and its member node is gone');
 
 done_testing();

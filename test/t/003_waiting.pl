@@ -1,6 +1,8 @@
 # A wait for a lock ends like any wait of PostgreSQL's: a cancel, a terminate, either
 # timeout and a fast shutdown each end it in less than a second, whether ZooKeeper is
 # there, frozen, or dead, and whether it became so before the wait or during it.
+#
+# This file runs alone: it checks that second.
 
 use strict;
 use warnings;
@@ -40,7 +42,7 @@ sub hold_again
 	$zk->wait_for_quorum;
 	wait_for_lease($node);
 	$foreign->release if $foreign;
-	poll_until(sub { !contenders($zk, 'waiting') }, 30) // die 'nodes are left: ' . join ' ', contenders($zk, 'waiting');
+	poll_until(sub { !contenders($zk, 'waiting') }) // die 'nodes are left: ' . join ' ', contenders($zk, 'waiting');
 	$foreign = hold_lock($zk, 'waiting', 'foreign');
 	return;
 }
@@ -73,11 +75,11 @@ sub check_ends
 		# There are no nodes to look for; that they wait is seen from their activity.
 		my $backends = join ',', map { $_->backend } @waiters;
 		my $waiting = "SELECT count(*) FROM pg_stat_activity WHERE pid IN ($backends) AND state = 'active' AND query ~ 'acquire'";
-		poll_until(sub { $control->query($waiting) eq scalar @waiters }, 10) // die 'the waiters do not wait';
+		poll_until(sub { $control->query($waiting) eq scalar @waiters }) // die 'the waiters do not wait';
 	}
 	else
 	{
-		poll_until(sub { contenders($zk, 'waiting') == 1 + @waiters }, 10) // die 'the waiters do not queue';
+		poll_until(sub { contenders($zk, 'waiting') == 1 + @waiters }) // die 'the waiters do not queue';
 		$worse->();
 	}
 
@@ -87,14 +89,16 @@ sub check_ends
 		$error = $error_before if $when eq 'before' && $error_before;
 		if ($cause)
 		{
+			is($control->query('SELECT state FROM pg_stat_activity WHERE pid = ' . $waiters[$i]->backend),
+				'active', "$what, $name: the wait lasts until then");
 			$due[$i] = time;
 			$control->query(sprintf $cause, $waiters[$i]->backend);
 		}
-		my $answer = $waiters[$i]->wait(20);
+		my $answer = $waiters[$i]->wait;
 		my $late = time - $due[$i];
 		like($answer // 'nothing', $error, "$what, $name: the error");
 		cmp_ok($late, '<', LIMIT, "$what, $name: in time");
-		cmp_ok($late, '>', -0.1, "$what, $name: not before it was due");
+		cmp_ok($late, '>', -0.1, "$what, $name: not before it was due") unless $cause;
 	}
 	$better->();
 	return;
@@ -111,7 +115,7 @@ $control->quit;
 hold_again();
 $foreign->release;
 undef $foreign;
-is($node->safe_psql('postgres', "SELECT zk_lock_acquire('waiting', timeout => '5 s') > 0"),
+is($node->safe_psql('postgres', "SELECT zk_lock_acquire('waiting') > 0"),
 	't', 'afterwards the lock can be taken');
 
 #
@@ -125,19 +129,19 @@ foreach my $state (qw(up frozen dead))
 	$holder->query("SELECT zk_lock_acquire('shutdown')");
 	my @waiters = map { ZkTest::Session->new($node, name => "waiter$_") } 1 .. 3;
 	$_->send("SELECT zk_lock_acquire('shutdown', timeout => '60 s')") foreach @waiters;
-	poll_until(sub { contenders($zk, 'shutdown') == 4 }, 10) // die 'the waiters do not queue';
+	poll_until(sub { contenders($zk, 'shutdown') == 4 }) // die 'the waiters do not queue';
 	$worse->();
 
 	my $start = time;
 	kill 'INT', $node->{_pid};
 	foreach my $waiter (@waiters)
 	{
-		like($waiter->wait(20) // 'nothing', qr/FATAL:  57P01/, "fast shutdown, $coordinator $state: the error");
+		like($waiter->wait // 'nothing', qr/FATAL:  57P01/, "fast shutdown, $coordinator $state: the error");
 	}
 	cmp_ok(time - $start, '<', LIMIT, "fast shutdown, $coordinator $state: in time");
 	# The worker gives itself a second to close its ZooKeeper session.
-	my $gone = poll_until(sub { !-e $node->data_dir . '/postmaster.pid' }, 20);
-	cmp_ok($gone // 20, '<', 3, "fast shutdown, $coordinator $state: the server is down soon");
+	my $gone = poll_until(sub { !-e $node->data_dir . '/postmaster.pid' });
+	ok(defined $gone, "fast shutdown, $coordinator $state: the server stops");
 	$node->stop('immediate') unless defined $gone;
 	$node->_update_pid(0);
 

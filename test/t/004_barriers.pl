@@ -2,8 +2,6 @@
 # (a process signal barrier). A worker that blocks in a foreign library, or a backend that
 # sleeps without looking, would hang them for everybody; other extensions' workers have
 # done so. Ours must not, whatever ZooKeeper does.
-#
-# It runs alone: both statements have a second, and what other tests write to the disk would count.
 
 use strict;
 use warnings;
@@ -11,20 +9,23 @@ use warnings;
 use Test::More;
 use ZkTest;
 
-use constant { LIMIT => 1, ROUNDS => 5 };
+use constant ROUNDS => 5;
 
 my $zk = coordinator(tick => 500)->start;
-my $node = zk_server('a', $zk, conf => "fsync = off\n");
+my $node = zk_server('a', $zk, conf => 'zklock.session_timeout = 60s');
 
-# Seconds that each took. Whoever hangs in a barrier can be cancelled; the test then
-# fails by the time it took, and the next rounds do not hang as well.
-sub round_trip
+# Create and drop a database several times. Returns the errors of each of the two statements.
+sub round_trips
 {
-	my ($database) = @_;
-	local $ENV{PGOPTIONS} = '-c statement_timeout=10s';
-	my (undef, $create) = timed_query($node, "CREATE DATABASE $database");
-	my (undef, $drop) = timed_query($node, "DROP DATABASE $database");
-	return ($create, $drop);
+	my ($rounds) = @_;
+	local $ENV{PGOPTIONS} = "-c statement_timeout=${PostgreSQL::Test::Utils::timeout_default}s";
+	my @errors;
+	foreach (1 .. $rounds)
+	{
+		@errors = map { ($node->psql('postgres', "$_ DATABASE barrier"))[2] } qw(CREATE DROP);
+		last if grep { $_ ne '' } @errors;
+	}
+	return @errors;
 }
 
 my $holder = ZkTest::Session->new($node, name => 'holder');
@@ -43,28 +44,21 @@ foreach my $case (@states)
 
 	# A backend of ours that waits is one that must take note, too.
 	$waiter->send("SELECT zk_lock_acquire('barriers', timeout => '300 s')") if $state eq 'up';
-	poll_until(sub { contenders($zk, 'barriers') == 2 }, 10) // die 'the waiter does not queue'
+	poll_until(sub { contenders($zk, 'barriers') == 2 }) // die 'the waiter does not queue'
 	  if $state eq 'up';
 	$worse->();
 
-	my ($slowest_create, $slowest_drop) = (0, 0);
-	foreach my $i (1 .. ROUNDS)
-	{
-		my ($create, $drop) = round_trip("barrier_$i");
-		$slowest_create = $create if $create > $slowest_create;
-		$slowest_drop = $drop if $drop > $slowest_drop;
-		last if $create > 10 * LIMIT || $drop > 10 * LIMIT;
-	}
-	cmp_ok($slowest_create, '<', LIMIT, "CREATE DATABASE, $coordinator $state");
-	cmp_ok($slowest_drop, '<', LIMIT, "DROP DATABASE, $coordinator $state");
+	my ($create, $drop) = round_trips(ROUNDS);
+	is($create, '', "CREATE DATABASE, $coordinator $state");
+	is($drop, '', "DROP DATABASE, $coordinator $state");
 	ok(!$waiter->answered, "and the waiter still waits, $coordinator $state");
 }
 
 # Into the reconnect storm of a server that comes and goes.
 $zk->start_node(1);
-my ($create, $drop) = round_trip('barrier_last');
-cmp_ok($create, '<', LIMIT, "CREATE DATABASE while $coordinator comes back");
-cmp_ok($drop, '<', LIMIT, "DROP DATABASE while $coordinator comes back");
+my ($create, $drop) = round_trips(1);
+is($create, '', "CREATE DATABASE while $coordinator comes back");
+is($drop, '', "DROP DATABASE while $coordinator comes back");
 
 $holder->quit;
 $waiter->quit;

@@ -28,12 +28,12 @@ foreach my $who (@order)
 		$one->{session}->send(q{SELECT zk_lock_acquire('mixed', timeout => '5 min')});
 	}
 	push @queue, $one;
-	poll_until(sub { contenders($zk, 'mixed') == @queue }, 10) // die "$who $#queue does not queue";
+	poll_until(sub { contenders($zk, 'mixed') == @queue }) // die "$who $#queue does not queue";
 }
 foreach my $one (grep { $_->{who} eq 'gives up' } @queue)
 {
 	sql($node, "SELECT pg_cancel_backend($one->{pid})");
-	like($one->{session}->wait(10) // 'nothing', qr/57014/, 'one gives up');
+	like($one->{session}->wait // 'nothing', qr/57014/, 'one gives up');
 }
 @queue = grep { $_->{who} ne 'gives up' } @queue;
 
@@ -44,13 +44,13 @@ while (my $first = shift @queue)
 	if ($first->{who} eq 'stranger')
 	{
 		my $node_of = $first->{client}{path} =~ s{^.*/}{}r;
-		ok(defined poll_until(sub { (queue($zk, 'mixed'))[0] eq $node_of }, 10), 'a stranger has his turn');
+		ok(defined poll_until(sub { (queue($zk, 'mixed'))[0] eq $node_of }), 'a stranger has his turn');
 		is(sql($node, q{SELECT count(*) FROM zk_locks WHERE name = 'mixed' AND state = 'held'}), 0, 'and nobody here has the lock beside him');
 		ok($is_alone->(), 'nor was told so');
 		$first->{client}->release;
 		next;
 	}
-	my $token = $first->{session}->wait(10) // 'nothing';
+	my $token = $first->{session}->wait // 'nothing';
 	like($token, qr/^\d+$/, 'a backend has its turn');
 	cmp_ok($token, '>', $latest, 'with a token above those before');
 	ok($is_alone->(), 'alone');
@@ -58,6 +58,6 @@ while (my $first = shift @queue)
 	$first->{session}->query(q{SELECT zk_lock_release('mixed')});
 	$first->{session}->quit;
 }
-ok(defined poll_until(sub { !contenders($zk, 'mixed') }, 10), 'nothing is left');
+ok(defined poll_until(sub { !contenders($zk, 'mixed') }), 'nothing is left');
 $node->stop;
 done_testing();

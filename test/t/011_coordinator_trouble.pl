@@ -25,18 +25,15 @@ sub restart_with
 	return;
 }
 
-# A lock cannot be had: that takes as long as it may, has the code for it, and says why.
+# A lock cannot be had: the error has the code for it, and says why. 238_time_limits.pl checks the time.
 sub is_unavailable
 {
 	my ($what, $why) = @_;
 	foreach my $call ("zk_lock_acquire('x', timeout => '1500 ms')", "zk_lock_try_acquire('x')")
 	{
-		my ($code, $stdout, $stderr) = $node->psql('postgres', "\\set VERBOSITY verbose\n\\timing on\nSELECT $call");
-		# psql's own start is not part of it
-		my ($took) = $stdout =~ /^Time: ([\d.]+) ms/m;
+		my (undef, undef, $stderr) = $node->psql('postgres', "\\set VERBOSITY verbose\nSELECT $call");
 		like($stderr, qr/ERROR:  ZK003: could not reach $coordinator for lock "x"/, "$what: $call: code");
 		like($stderr, qr/DETAIL:.*$why/, "$what: $call: reason");
-		cmp_ok($took, '<', $call =~ /try/ ? 1200 : 1900, "$what: $call: in time");
 	}
 	is($node->safe_psql('postgres', q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'zklock worker'}),
 		1, "$what: the worker is alive");
@@ -59,14 +56,14 @@ unless (on_etcd())
 	my $address = '127.0.0.1:' . $stranger->sockport;
 	restart_with(hosts => $address);
 	my $trouble = sub { return sql($node, 'SELECT trouble FROM zk_session') };
-	ok(defined poll_until(sub { $trouble->() eq "$address does not answer" }, 20), 'accepted by nobody: and says so') or diag $trouble->();
+	ok(defined poll_until(sub { $trouble->() eq "$address does not answer" }), 'accepted by nobody: and says so') or diag $trouble->();
 	my $pid = fork // die "fork: $!";
 	if ($pid == 0)
 	{
 		close $_ while $_ = $stranger->accept;
 		POSIX::_exit(0);
 	}
-	ok(defined poll_until(sub { $trouble->() =~ /^\Q$address\E closes the connection; its log says why: it has no quorum, has too many clients/ }, 20),
+	ok(defined poll_until(sub { $trouble->() =~ /^\Q$address\E closes the connection; its log says why: it has no quorum, has too many clients/ }),
 		'closed before the handshake: what that may mean') or diag $trouble->();
 	kill 'KILL', $pid;
 	waitpid $pid, 0;
@@ -76,7 +73,7 @@ unless (on_etcd())
 restart_with(hosts => "${scheme}no-such-host.invalid:$port");
 is_unavailable('misspelt', 'could not resolve host "no-such-host.invalid"');
 my $unresolved = qr/zklock: no connection to $coordinator: .*could not resolve host "no-such-host\.invalid"/;
-ok(defined poll_until(sub { log_since($node, 0) =~ $unresolved }, 20), 'and the log says so') or diag log_since($node, 0);
+ok(defined poll_until(sub { log_since($node, 0) =~ $unresolved }), 'and the log says so') or diag log_since($node, 0);
 
 # one of several is enough
 restart_with(hosts => "${scheme}no-such-host.invalid:$port,127.0.0.1:1,$host:$port");
@@ -109,7 +106,7 @@ unless (on_etcd())
 	is(scalar $zk->ls($path), 1, 'held in the chroot');
 	$node->safe_psql('postgres', "ALTER SYSTEM SET zklock.hosts = '$host:$port'");
 	$node->reload;
-	ok(defined poll_until(sub { !$zk->ls($path) }, 5), 'chroot changed by a reload: no node is left behind');
+	ok(defined poll_until(sub { !$zk->ls($path) }), 'chroot changed by a reload: no node is left behind');
 	like($holder->query('SELECT 1'), qr/ZK001/, 'chroot changed: the holder is told');
 	$holder->quit;
 	$node->safe_psql('postgres', 'ALTER SYSTEM RESET zklock.hosts');
@@ -171,16 +168,14 @@ restart_with(root => '/zklock', credentials_file => '');
 wait_for_lease($node);
 my $control = ZkTest::Session->new($node);
 $zk->freeze_all;
-my $start = time;
 is($control->query("$_ DATABASE besides"), '', "frozen: $_ DATABASE") foreach qw(CREATE DROP);
-cmp_ok(time - $start, '<', 2, 'frozen: CREATE and DROP DATABASE do not wait for the worker');
 # not "taken", of a lock that nobody holds, as long as the lease lasts
 {
 	my $answer = $control->query(q{SELECT zk_lock_acquire('free', timeout => '300 ms')});
 	like($answer, qr/ERROR:  ZK003: $coordinator did not answer the request for lock "free" within 300 ms\nDETAIL:  .* took [\d.]+ ms\.\nHINT:  Use a timeout of at least one second/, 'frozen a moment ago, short timeout: ZK003, not 55P03, and no word of one that is down');
 }
 $control->quit;
-poll_until(sub { ($node->psql('postgres', q{SELECT zk_lock_try_acquire('x')}))[0] != 0 }, 20);
+poll_until(sub { ($node->psql('postgres', q{SELECT zk_lock_try_acquire('x')}))[0] != 0 });
 is_unavailable('frozen', '(does not a|no answer|not answered|refused|timed out|Socket)');
 $zk->thaw_all;
 wait_for_lease($node);
@@ -199,7 +194,7 @@ wait_for_lease($node);
 	}
 	like($error, qr/^17: .*ERROR:  54000: too many zklock locks.*HINT:.*zklock\.max_locks/s, 'the seventeenth of sixteen');
 	is($session->query('SELECT zk_lock_release_all()'), 16, 'and the sixteen are still held');
-	ok(defined poll_until(sub { $session->query(q{SELECT zk_lock_try_acquire('many/again')}) =~ /^\d+$/ }, 5),
+	ok(defined poll_until(sub { $session->query(q{SELECT zk_lock_try_acquire('many/again')}) =~ /^\d+$/ }),
 		'room again when they are released');
 	$session->quit;
 }

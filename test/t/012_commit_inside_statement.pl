@@ -84,11 +84,10 @@ foreach my $case (@cases)
 	$run->{holder}->query("SELECT zk_lock_acquire('$what')");
 	$run->{holder}->send($statement);
 	poll_until(sub {
-		$node_a->safe_psql('postgres', 'SELECT count(*) FROM pg_stat_activity WHERE wait_event_type IN (\'Lock\', \'Extension\') AND pid = ' . $run->{holder}->backend) },
-		10) // die "$what: does not wait";
+		$node_a->safe_psql('postgres', 'SELECT count(*) FROM pg_stat_activity WHERE wait_event_type IN (\'Lock\', \'Extension\') AND pid = ' . $run->{holder}->backend) }) // die "$what: does not wait";
 	$run->{waiter} = ZkTest::Session->new($node_b);
 	$run->{waiter}->send("SELECT zk_lock_acquire('$what')");
-	poll_until(sub { contenders($zk, $what) == 2 }, 10) // die "$what: nobody waits";
+	poll_until(sub { contenders($zk, $what) == 2 }) // die "$what: nobody waits";
 	push @runs, $run;
 }
 
@@ -101,7 +100,7 @@ my $all = poll_until(
 			$run->{granted} //= time if $run->{waiter}->answered;
 		}
 		return !grep { !$_->{granted} } @runs;
-	}, 30);
+	});
 ok(defined $all, 'all waiters were granted');
 foreach my $run (@runs)
 {
@@ -111,7 +110,7 @@ foreach my $run (@runs)
 $gate->quit;
 foreach my $run (@runs)
 {
-	like($run->{holder}->wait(20) // '', qr/ERROR:  ZK001: lock "\Q$run->{what}\E" is lost/, "$run->{what}: ZK001");
+	like($run->{holder}->wait // '', qr/ERROR:  ZK001: lock "\Q$run->{what}\E" is lost/, "$run->{what}: ZK001");
 	$run->{holder}->quit;
 	$run->{waiter}->quit;
 }
@@ -154,18 +153,18 @@ END
 	my $holder = ZkTest::Session->new($node_a);
 	$holder->query(q{SELECT zk_lock_acquire('recovered')});
 	$holder->send('CALL simple_expression(' . $shut->backend . ')');
-	poll_until(sub { $node_a->safe_psql('postgres', "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Extension' AND pid = " . $holder->backend) }, 10)
+	poll_until(sub { $node_a->safe_psql('postgres', "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Extension' AND pid = " . $holder->backend) })
 	  // die 'does not wait';
 	kill 'STOP', $holder->backend;
 	my $lapses = $node_a->safe_psql('postgres', 'SELECT lapses FROM zk_session');
 	$zk->kill_all;
-	poll_until(sub { $node_a->safe_psql('postgres', q{SELECT lease_left = '0' FROM zk_session}) eq 't' }, 20) // die 'no lapse';
+	poll_until(sub { $node_a->safe_psql('postgres', q{SELECT lease_left = '0' FROM zk_session}) eq 't' }) // die 'no lapse';
 	$zk->start_all;
 	wait_for_lease($node_a);
 	is($node_a->safe_psql('postgres', 'SELECT lapses FROM zk_session') - $lapses, 1, 'the lease lapsed and came back');
 	$shut->quit;
 	kill 'CONT', $holder->backend;
-	like($holder->wait(20) // '', qr/ERROR:  ZK001: /, 'stopped meanwhile: the statement fails all the same');
+	like($holder->wait // '', qr/ERROR:  ZK001: /, 'stopped meanwhile: the statement fails all the same');
 	is($node_a->safe_psql('postgres', q{SELECT count(*) FROM pg_largeobject_metadata}), 0, 'and made nothing');
 	$holder->quit;
 }

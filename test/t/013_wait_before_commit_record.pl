@@ -39,10 +39,10 @@ sub lose_while_waiting
 		unlike($holder->query($before), qr/ERROR/, "$what: before COMMIT") if $before;
 		$blocker_of->($run) if $blocker_of;
 		$holder->send($commit // 'COMMIT');
-		poll_until(sub { $node_a->safe_psql('postgres', "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND pid = " . $holder->backend) }, 10)
+		poll_until(sub { $node_a->safe_psql('postgres', "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND pid = " . $holder->backend) })
 		  // die "$what: does not wait";
 		$run->{waiter}->send("SELECT zk_lock_acquire('$what')");
-		poll_until(sub { contenders($zk, $what) == 2 }, 10) // die "$what: nobody waits";
+		poll_until(sub { contenders($zk, $what) == 2 }) // die "$what: nobody waits";
 		push @runs, $run;
 	}
 	$zk->proxy(1, 'freeze');
@@ -54,7 +54,7 @@ sub lose_while_waiting
 				$run->{granted} //= time if $run->{waiter}->answered;
 			}
 			return !grep { !$_->{granted} } @runs;
-		}, 30) // fail('a waiter was not granted');
+		}) // fail('a waiter was not granted');
 	foreach my $run (@runs)
 	{
 		ok($run->{ended} && $run->{ended} < $run->{granted}, "$run->{what}: ended before the grant");
@@ -74,7 +74,7 @@ sub lose_while_waiting
 	my $other = ZkTest::Session->new($node_a);
 	$other->query(q{SET synchronous_commit = on; BEGIN; INSERT INTO unrelated VALUES (1); NOTIFY something});
 	$other->send('COMMIT');
-	poll_until(sub { $node_a->safe_psql('postgres', q{SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'}) }, 10) // die 'no wait for the standby';
+	poll_until(sub { $node_a->safe_psql('postgres', q{SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'}) }) // die 'no wait for the standby';
 	lose_while_waiting(undef,
 		[ 'NOTIFY', q{BEGIN; INSERT INTO work VALUES ('notify'); NOTIFY done} ],
 		[ 'NOTIFY alone', q{BEGIN; NOTIFY done} ],
@@ -85,7 +85,7 @@ sub lose_while_waiting
 		[ 'a lock of the procedure', q{SELECT zk_lock_release('a lock of the procedure')},
 			q{DO $$ BEGIN PERFORM zk_xact_lock_acquire('a lock of the procedure'); INSERT INTO work VALUES ('do'); NOTIFY done; COMMIT; END $$} ]);
 	$node_a->safe_psql('postgres', 'SELECT pg_cancel_backend(' . $other->backend . ')');
-	$other->wait(10) // die 'the other one does not end';
+	$other->wait // die 'the other one does not end';
 	is($node_a->safe_psql('postgres', 'SELECT count(*) FROM work'), 0, 'NOTIFY: no row');
 	is($node_a->safe_psql('postgres', 'SELECT count(*) FROM told'), 0, 'a trigger in C: no row');
 	$other->quit;
@@ -173,11 +173,11 @@ END
 	append_to_file($flag, '');
 	$holder->send('COMMIT');
 	$waiter->send(q{SELECT zk_lock_acquire('load')});
-	poll_until(sub { contenders($zk, 'load') == 2 }, 10) // die 'nobody waits';
+	poll_until(sub { contenders($zk, 'load') == 2 }) // die 'nobody waits';
 	$zk->proxy(1, 'freeze');
-	like($waiter->wait(30) // '', qr/^\d+$/, 'wal_level = minimal: the waiter is granted while the disk is busy');
+	like($waiter->wait // '', qr/^\d+$/, 'wal_level = minimal: the waiter is granted while the disk is busy');
 	unlink $flag;
-	like($holder->wait(30) // '', qr/ERROR:  ZK001: /, 'wal_level = minimal: and the COMMIT fails');
+	like($holder->wait // '', qr/ERROR:  ZK001: /, 'wal_level = minimal: and the COMMIT fails');
 	$zk->proxy(1, 'pass');
 	is($node_c->safe_psql('postgres', q{SELECT to_regclass('load') IS NULL}), 't', 'wal_level = minimal: no table is there');
 	wait_for_lease($node_c);

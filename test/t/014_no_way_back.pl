@@ -31,7 +31,7 @@ is(sql($node, 'SELECT string_agg(entry, $$ $$) FROM ledger'), 'c1', 'held: both 
 $holder->query(q{BEGIN});
 like($holder->query(q{COMMIT PREPARED 'c2'}), qr/ERROR:  25001/, 'COMMIT PREPARED in a transaction block');
 lose($zk, 'held');
-ok(defined wait_for_loss($node, 'held', 5), 'the loss is seen');
+ok(defined wait_for_loss($node, 'held'), 'the loss is seen');
 $holder->query('ROLLBACK');
 like($holder->query(q{COMMIT PREPARED 'c2'}), qr/ERROR:  ZK001/, 'lost: COMMIT PREPARED');
 like($holder->query(q{ROLLBACK PREPARED 'r2'}), qr/ERROR:  ZK001/, 'lost: ROLLBACK PREPARED');
@@ -41,7 +41,7 @@ $holder->query(q{SELECT zk_lock_release('held')});
 # A lapse, too
 $holder->query(q{SELECT zk_lock_acquire('lapsed')});
 $zk->proxy(1, 'freeze');
-poll_until(sub { sql($node, q{SELECT lease_left = '0' FROM zk_session}) eq 't' }, 20) // die 'no lapse';
+poll_until(sub { sql($node, q{SELECT lease_left = '0' FROM zk_session}) eq 't' }) // die 'no lapse';
 like($holder->query(q{COMMIT PREPARED 'c3'}), qr/ERROR:  ZK001/, 'lapsed: COMMIT PREPARED');
 is(prepared(), 'c2 c3 r2', 'lapsed: it is as it was');
 $zk->proxy(1, 'pass');
@@ -73,7 +73,7 @@ sub near_the_end
 	wait_for_full_lease($node);
 	$holder->query(q{SET zklock.commit_margin = '300ms'; SELECT zk_lock_acquire('late')});
 	$zk->proxy(1, 'freeze');
-	poll_until(sub { $looker->query(q{SELECT lease_left < '1.2 s' AND lease_left > '400 ms' FROM zk_session}) eq 't' }, 20) // die 'no such lease';
+	poll_until(sub { $looker->query(q{SELECT lease_left < '1.2 s' AND lease_left > '400 ms' FROM zk_session}) eq 't' }) // die 'no such lease';
 	like($holder->query($statement), qr/ERROR:  ZK001/, "near the end: $statement");
 	cmp_ok($looker->query('SELECT extract(epoch FROM lease_left) FROM zk_session'), '>', 0, 'and it was not the end yet');
 	$zk->proxy(1, 'pass');

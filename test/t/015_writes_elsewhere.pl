@@ -57,7 +57,7 @@ sub write_in
 	$session->query('BEGIN');
 	$session->send($statements);
 	$session->feed("row\n\\.\n") if $statements =~ /FROM STDIN/;
-	return $session->wait(10) // die "no answer to $statements";
+	return $session->wait // die "no answer to $statements";
 }
 
 # Known before COMMIT: the other server commits nothing, whenever postgres_fdw came into
@@ -89,9 +89,9 @@ foreach my $what (sort keys %writes)
 	my $holder = ZkTest::Session->new($node_a);
 	$holder->query(q{SELECT zk_lock_acquire('autocommit')});
 	$holder->send(q{INSERT INTO ledger VALUES ('stale')});
-	poll_until(sub { $node_b->safe_psql('postgres', q{SELECT count(*) FROM pg_locks WHERE NOT granted}) }, 10) // die 'does not wait';
+	poll_until(sub { $node_b->safe_psql('postgres', q{SELECT count(*) FROM pg_locks WHERE NOT granted}) }) // die 'does not wait';
 	lose($zk, 'autocommit', $node_a);
-	like($holder->wait(10) // '', qr/ERROR:  ZK001/, 'autocommit: the statement fails');
+	like($holder->wait // '', qr/ERROR:  ZK001/, 'autocommit: the statement fails');
 	$blocker->quit;
 	$holder->quit;
 	is(far(), 0, 'autocommit: the other server has committed nothing');
@@ -104,11 +104,11 @@ foreach my $what (sort keys %writes)
 	$holder->query(q{SELECT zk_lock_acquire('meanwhile'); BEGIN; INSERT INTO local VALUES (2)});
 	$holder->query(q{INSERT INTO slow VALUES ('stale', } . $shut->backend . ')');
 	$holder->send('COMMIT');
-	poll_until(sub { $node_b->safe_psql('postgres', q{SELECT count(*) FROM pg_stat_activity WHERE application_name = 'postgres_fdw' AND query LIKE 'COMMIT%' AND state = 'active'}) }, 10)
+	poll_until(sub { $node_b->safe_psql('postgres', q{SELECT count(*) FROM pg_stat_activity WHERE application_name = 'postgres_fdw' AND query LIKE 'COMMIT%' AND state = 'active'}) })
 	  // die 'no commit over there';
 	lose($zk, 'meanwhile', $node_a);
 	$shut->quit;
-	like($holder->wait(10) // '', qr/ERROR:  ZK001: .*DETAIL: .*Foreign servers may have committed their part/s, 'meanwhile: COMMIT fails and says what may be');
+	like($holder->wait // '', qr/ERROR:  ZK001: .*DETAIL: .*Foreign servers may have committed their part/s, 'meanwhile: COMMIT fails and says what may be');
 	is($node_b->safe_psql('postgres', 'SELECT count(*) FROM slow'), 1, 'meanwhile: so it is');
 	is($node_a->safe_psql('postgres', 'SELECT count(*) FROM local WHERE x = 2'), 0, 'meanwhile: nothing here');
 	$holder->quit;
@@ -133,12 +133,12 @@ foreach my $what (sort keys %kept)
 	$holder->query(qq{SELECT zk_lock_acquire('kept/$what')});
 	unlike(write_in($holder, $kept{$what}), qr/ERROR/, "$what: wrote");
 	$waiter->send("SELECT zk_lock_acquire('kept/$what')");
-	poll_until(sub { contenders($zk, "kept/$what") == 2 }, 10) // die 'nobody waits';
+	poll_until(sub { contenders($zk, "kept/$what") == 2 }) // die 'nobody waits';
 	is($holder->query("SELECT zk_lock_release('kept/$what')"), 't', "$what: released");
 	is($holder->query(q{SELECT pg_sleep(0.3)}), '', "$what: a moment later");
 	ok(!$waiter->answered, "$what: the lock is not given on before the end");
 	unlike($holder->query('COMMIT'), qr/ERROR/, "$what: COMMIT");
-	like($waiter->wait(5) // '', qr/^\d+$/, "$what: now it is");
+	like($waiter->wait // '', qr/^\d+$/, "$what: now it is");
 	$_->quit foreach $holder, $waiter;
 }
 
@@ -150,7 +150,7 @@ foreach my $what ('SELECT count(*) FROM ledger', 'SELECT count(*) FROM parted')
 	$holder->query(q{SELECT zk_lock_acquire('read')});
 	$holder->query("BEGIN; $what");
 	$holder->query(q{SELECT zk_lock_release('read')});
-	like($waiter->query(q{SELECT zk_lock_acquire('read', timeout => '5 s')}), qr/^\d+$/, "$what: a release takes effect at once");
+	like($waiter->query(q{SELECT zk_lock_acquire('read')}), qr/^\d+$/, "$what: a release takes effect at once");
 	$_->quit foreach $holder, $waiter;
 }
 
@@ -160,7 +160,7 @@ foreach my $what ('foreign table', 'NOTIFY', 'dblink')
 	my $holder = ZkTest::Session->new($node_a);
 	$holder->query(qq{SELECT zk_lock_acquire('idle/$what'); BEGIN; $kept{$what}});
 	lose($zk, "idle/$what", $node_a);
-	ok(defined poll_until(sub { !kill 0, $holder->backend }, 5), "idle after $what: the connection is ended");
+	ok(defined poll_until(sub { !kill 0, $holder->backend }), "idle after $what: the connection is ended");
 	$holder->kill_client;
 }
 

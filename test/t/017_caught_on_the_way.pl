@@ -69,14 +69,14 @@ foreach my $idle ('doom', 'terminate')
 		$holder->query("SET zklock.idle_loss = $idle; SELECT zk_lock_acquire('$what')");
 		$holder->query("BEGIN; INSERT INTO work VALUES ('$what'); INSERT INTO t_$trigger VALUES ($gate_pid)");
 		$holder->send('COMMIT');
-		poll_until(sub { busy($holder) }, 10) // die "$what: does not wait";
+		poll_until(sub { busy($holder) }) // die "$what: does not wait";
 		lose($zk, $what);
-		my $took = poll_until(sub { $holder->answered || !kill 0, $holder->backend }, 10);
+		my $took = poll_until(sub { $holder->answered || !kill 0, $holder->backend });
 		ok(defined $took, "$what: COMMIT ends");
 		# who swallows for ever is ended with his connection, unless a cancel finds him between
 		# two rounds; the client hears of that end before the process is gone
-		my $told = ($holder->wait(5) // '') =~ /ERROR:  ZK001: lock "\Q$what\E" is lost/;
-		ok($told || ($trigger eq 'swallow_always' && defined poll_until(sub { !kill 0, $holder->backend }, 5)), "$what: with ZK001");
+		my $told = ($holder->wait // '') =~ /ERROR:  ZK001: lock "\Q$what\E" is lost/;
+		ok($told || ($trigger eq 'swallow_always' && defined poll_until(sub { !kill 0, $holder->backend })), "$what: with ZK001");
 		$holder->kill_client;
 	}
 }
@@ -88,9 +88,9 @@ is($node->safe_psql('postgres', 'SELECT count(*) FROM work'), 0, 'nothing was co
 	my $holder = ZkTest::Session->new($node);
 	$holder->query(q{SELECT zk_lock_acquire('autocommit')});
 	$holder->send("INSERT INTO t_swallow_itself VALUES ($gate_pid)");
-	poll_until(sub { busy($holder) }, 10) // die 'does not wait';
+	poll_until(sub { busy($holder) }) // die 'does not wait';
 	lose($zk, 'autocommit');
-	like($holder->wait(10) // '', qr/ERROR:  ZK001: /, 'autocommit, deferred trigger: ZK001');
+	like($holder->wait // '', qr/ERROR:  ZK001: /, 'autocommit, deferred trigger: ZK001');
 	$holder->kill_client;
 }
 
@@ -101,9 +101,9 @@ is($node->safe_psql('postgres', 'SELECT count(*) FROM work'), 0, 'nothing was co
 	$holder->query(q{ALTER FUNCTION swallow(int) IMMUTABLE});
 	$holder->query(q{BEGIN; INSERT INTO work VALUES ('planner')});
 	$holder->send("SELECT 1 WHERE swallow($gate_pid) = 'done'");
-	poll_until(sub { busy($holder) }, 10) // die 'does not wait';
+	poll_until(sub { busy($holder) }) // die 'does not wait';
 	lose($zk, 'planner');
-	like($holder->wait(10) // '', qr/ERROR:  ZK001: /, 'in the planner: ZK001');
+	like($holder->wait // '', qr/ERROR:  ZK001: /, 'in the planner: ZK001');
 	$holder->kill_client;
 }
 
@@ -112,9 +112,9 @@ is($node->safe_psql('postgres', 'SELECT count(*) FROM work'), 0, 'nothing was co
 	my $holder = ZkTest::Session->new($node);
 	$holder->query(q{SELECT zk_lock_acquire('plain')});
 	$holder->send("SELECT swallow($gate_pid)");
-	poll_until(sub { busy($holder) }, 10) // die 'does not wait';
+	poll_until(sub { busy($holder) }) // die 'does not wait';
 	lose($zk, 'plain');
-	like($holder->wait(10) // '', qr/ERROR:  ZK001: /, 'WHEN OTHERS in a function: ZK001');
+	like($holder->wait // '', qr/ERROR:  ZK001: /, 'WHEN OTHERS in a function: ZK001');
 	$holder->kill_client;
 }
 
@@ -141,9 +141,9 @@ END
 		my $holder = ZkTest::Session->new($node);
 		$holder->query("SELECT zk_lock_acquire('$function')");
 		$holder->send("SELECT $function($gate_pid)");
-		poll_until(sub { busy($holder) }, 10) // die "$function: does not wait";
+		poll_until(sub { busy($holder) }) // die "$function: does not wait";
 		lose($zk, $function);
-		like($holder->wait(10) // '', qr/ERROR:  ZK001: lock "$function" is lost/, "$function: ZK001");
+		like($holder->wait // '', qr/ERROR:  ZK001: lock "$function" is lost/, "$function: ZK001");
 		$holder->kill_client;
 	}
 	is($node->safe_psql('postgres', 'SELECT count(*) FROM work'), 0, 'PL/Perl: nothing was committed');
@@ -155,20 +155,20 @@ END
 	$second->query('SELECT pg_advisory_lock(2)');
 	$holder->send('CALL perl_commits()');
 	my $waiting = sub { $node->safe_psql('postgres', "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objid = $_[0] AND NOT granted") };
-	poll_until(sub { $waiting->(1) }, 10) // die 'does not wait';
+	poll_until(sub { $waiting->(1) }) // die 'does not wait';
 	kill 'STOP', $holder->backend;
 	lose($zk, 'committed by perl');
-	wait_for_loss($node, 'committed by perl', 5) // die 'not lost';
+	wait_for_loss($node, 'committed by perl') // die 'not lost';
 	$first->query('SELECT pg_advisory_unlock(1)');
 	kill 'CONT', $holder->backend;
-	if (defined poll_until(sub { $waiting->(2) || $holder->answered }, 10) && !$holder->answered)
+	if (defined poll_until(sub { $waiting->(2) || $holder->answered }) && !$holder->answered)
 	{
 		$node->safe_psql('postgres', 'SELECT pg_cancel_backend(' . $holder->backend . ')');
-		like($holder->wait(10) // '', qr/ERROR:  (?!ZK001).*canceling statement due to user request/, 'a caught COMMIT: the cancel is the user\'s own');
+		like($holder->wait // '', qr/ERROR:  (?!ZK001).*canceling statement due to user request/, 'a caught COMMIT: the cancel is the user\'s own');
 	}
 	else
 	{
-		like($holder->wait(10) // '', qr/ERROR:  ZK001/, 'the loss came before the COMMIT');
+		like($holder->wait // '', qr/ERROR:  ZK001/, 'the loss came before the COMMIT');
 	}
 	is($node->safe_psql('postgres', 'SELECT count(*) FROM work'), 0, 'a caught COMMIT: nothing was committed');
 	$_->kill_client foreach $first, $second, $holder;

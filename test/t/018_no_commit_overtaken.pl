@@ -15,7 +15,7 @@ $node_a->safe_psql('postgres', 'CREATE TABLE work (what text)');
 sub waits_for
 {
 	my ($session, $event) = @_;
-	poll_until(sub { $node_a->safe_psql('postgres', "SELECT count(*) FROM pg_stat_activity WHERE wait_event = '$event' AND pid = " . $session->backend) }, 10)
+	poll_until(sub { $node_a->safe_psql('postgres', "SELECT count(*) FROM pg_stat_activity WHERE wait_event = '$event' AND pid = " . $session->backend) })
 	  // die "does not wait for $event";
 	return;
 }
@@ -28,7 +28,7 @@ foreach my $revoked (0, 1)
 	$holder->send('COMMIT');
 	waits_for($holder, 'SyncRep');
 	$next->send(q{SELECT zk_lock_acquire('standby')});
-	poll_until(sub { contenders($zk, 'standby') == 2 }, 5) // die 'nobody waits';
+	poll_until(sub { contenders($zk, 'standby') == 2 }) // die 'nobody waits';
 	$zk->set(lock_directory('standby') . '/' . (queue($zk, 'standby'))[0], '__REVOKE__') if $revoked;
 	my $start = time;
 	my $answer = $breaker->query(q{SELECT zk_lock_break('standby', '100 ms')});
@@ -37,8 +37,8 @@ foreach my $revoked (0, 1)
 	ok(!$next->answered, 'waiting for a standby: nobody has the lock');
 	ok(!$holder->answered, 'waiting for a standby: nor was the commit disturbed');
 	$node_a->safe_psql('postgres', 'SELECT pg_cancel_backend(' . $holder->backend . ')');
-	like($holder->wait(10), qr/WARNING/, 'waiting for a standby: it ends when it is given up for the standby');
-	like($next->wait(10) // '', qr/^\d+$/, 'and then the lock is taken away');
+	like($holder->wait, qr/WARNING/, 'waiting for a standby: it ends when it is given up for the standby');
+	like($next->wait // '', qr/^\d+$/, 'and then the lock is taken away');
 	$_->quit foreach $holder, $next, $breaker;
 	is($node_a->safe_psql('postgres', q{SELECT count(*) FROM work WHERE what = 'standby'}), 1 + $revoked, 'the row is there');
 }
@@ -52,14 +52,14 @@ foreach my $revoked (0, 1)
 	my ($holder, $next, $breaker) = (ZkTest::Session->new($node_a), ZkTest::Session->new($node_b), ZkTest::Session->new($node_b));
 	$holder->query(q{SELECT zk_lock_acquire('notify'); BEGIN; INSERT INTO work VALUES ('notify'); NOTIFY y});
 	$holder->send('COMMIT');
-	poll_until(sub { $node_a->safe_psql('postgres', "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND pid = " . $holder->backend) }, 10) // die 'does not wait';
+	poll_until(sub { $node_a->safe_psql('postgres', "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND pid = " . $holder->backend) }) // die 'does not wait';
 	$next->send(q{SELECT zk_lock_acquire('notify')});
-	poll_until(sub { contenders($zk, 'notify') == 2 }, 5) // die 'nobody waits';
+	poll_until(sub { contenders($zk, 'notify') == 2 }) // die 'nobody waits';
 	is($breaker->query(q{SELECT zk_lock_break('notify')}), 'released', 'waiting to NOTIFY: the lock is taken away');
-	like($next->wait(10) // '', qr/^\d+$/, 'waiting to NOTIFY: the next one has it');
-	like($holder->wait(10) // '', qr/ERROR:  ZK001: /, 'waiting to NOTIFY: and the COMMIT has failed');
+	like($next->wait // '', qr/^\d+$/, 'waiting to NOTIFY: the next one has it');
+	like($holder->wait // '', qr/ERROR:  ZK001: /, 'waiting to NOTIFY: and the COMMIT has failed');
 	$node_a->safe_psql('postgres', 'SELECT pg_cancel_backend(' . $other->backend . ')');
-	$other->wait(10);
+	$other->wait;
 	is($node_a->safe_psql('postgres', q{SELECT count(*) FROM work WHERE what = 'notify'}), 0, 'no row is there');
 	$_->quit foreach $other, $holder, $next, $breaker;
 }
@@ -100,7 +100,7 @@ foreach my $kind (sort keys %release)
 	my $holder = ZkTest::Session->new($node_a);
 	$holder->query(q{SELECT zk_lock_acquire('all1'), zk_lock_acquire('all2')});
 	$zk->proxy(1, 'freeze');
-	poll_until(sub { $node_a->safe_psql('postgres', q{SELECT lease_left = '0' FROM zk_session}) eq 't' }, 20) // die 'no lapse';
+	poll_until(sub { $node_a->safe_psql('postgres', q{SELECT lease_left = '0' FROM zk_session}) eq 't' }) // die 'no lapse';
 	like($holder->query('SELECT zk_lock_release_all()'), qr/WARNING:  ZK001: 2 of these locks had lapsed.*\n2$/s, 'all at once: so does zk_lock_release_all');
 	$zk->proxy(1, 'pass');
 	$holder->quit;

@@ -42,7 +42,7 @@ sub is_gone { my ($session) = @_; return !kill 0, $session->backend; }
 sub waits
 {
 	my ($session, $where) = @_;
-	poll_until(sub { $node_a->safe_psql('postgres', "SELECT count(*) FROM pg_stat_activity WHERE $where AND pid = " . $session->backend) }, 15)
+	poll_until(sub { $node_a->safe_psql('postgres', "SELECT count(*) FROM pg_stat_activity WHERE $where AND pid = " . $session->backend) })
 	  // die "does not wait: $where";
 	return;
 }
@@ -64,7 +64,7 @@ sub end_stopped
 	kill 'STOP', $holder->{pid};
 	waits($holder, q{wait_event = 'ClientWrite'});
 	lose($zk, 'sending', $node_a);
-	ok(defined poll_until(sub { is_gone($holder) }, 5), 'sending rows: the connection is ended');
+	ok(defined poll_until(sub { is_gone($holder) }), 'sending rows: the connection is ended');
 	end_stopped($holder);
 }
 {
@@ -81,10 +81,10 @@ sub end_stopped
 	$blocker->quit;
 	waits($holder, q{wait_event = 'ClientWrite'});
 	$next->send(q{SELECT zk_lock_acquire('returning')});
-	poll_until(sub { contenders($zk, 'returning') == 2 }, 5) // die 'nobody waits';
+	poll_until(sub { contenders($zk, 'returning') == 2 }) // die 'nobody waits';
 	$zk->proxy(1, 'freeze');
 	my ($gone, $granted);
-	poll_until(sub { $gone //= time if is_gone($holder); $granted //= time if $next->answered; $granted }, 15);
+	poll_until(sub { $gone //= time if is_gone($holder); $granted //= time if $next->answered; $granted });
 	ok($gone && $gone < $granted, 'sending RETURNING: the connection is ended before the grant');
 	$zk->proxy(1, 'pass');
 	end_stopped($holder);
@@ -108,8 +108,8 @@ foreach my $idle ('terminate', 'doom')
 		$holder->send($how =~ /COMMIT/ ? 'COMMIT' : 'INSERT INTO u VALUES (1)');
 		waits($holder, q{wait_event_type = 'Lock'});
 		lose($zk, $lock, $node_a);
-		ok(defined poll_until(sub { $holder->answered || is_gone($holder) }, 3), "$lock: ends at once");
-		like($holder->wait(2) // '', qr/ERROR:  ZK001: lock "$lock" is lost/, "$lock: with ZK001");
+		ok(defined poll_until(sub { $holder->answered || is_gone($holder) }, BEFORE_RECHECK), "$lock: ends");
+		like($holder->wait // '', qr/ERROR:  ZK001: lock "$lock" is lost/, "$lock: with ZK001");
 		$other->query('ROLLBACK');
 		is($holder->query("SELECT zk_lock_release('$lock')") =~ /f$/, 1, "$lock: the connection goes on");
 		$_->quit foreach $other, $holder;
@@ -171,11 +171,11 @@ foreach my $track ('on', 'off')
 	$node_a->safe_psql('postgres', q{ALTER SERVER b OPTIONS (ADD fetch_size '50')});
 	$locker->query('BEGIN; LOCK TABLE pg_foreign_server IN ACCESS EXCLUSIVE MODE');
 	$shut->quit;
-	$holder->wait(15) // die 'no answer';
+	$holder->wait // die 'no answer';
 	$locker->query('ROLLBACK');
 	$holder->query(q{BEGIN; INSERT INTO work VALUES ('balance')});
 	lose($zk, 'balance', $node_a);
-	ok(defined poll_until(sub { is_gone($holder) }, 4), 'after an error in between: an idle writer is still ended');
+	ok(defined poll_until(sub { is_gone($holder) }), 'after an error in between: an idle writer is still ended');
 	$_->kill_client foreach $holder, $locker;
 }
 
@@ -184,7 +184,7 @@ foreach my $track ('on', 'off')
 	my $holder = ZkTest::Session->new($node_a);
 	$holder->query(q{SELECT zk_lock_acquire('table'); BEGIN; LOCK TABLE work IN EXCLUSIVE MODE});
 	lose($zk, 'table', $node_a);
-	ok(defined poll_until(sub { is_gone($holder) }, 4), 'LOCK TABLE, idle: the connection is ended');
+	ok(defined poll_until(sub { is_gone($holder) }), 'LOCK TABLE, idle: the connection is ended');
 	$holder->kill_client;
 }
 
@@ -194,7 +194,7 @@ foreach my $track ('on', 'off')
 	$holder->query(q{SELECT zk_lock_acquire('leaving'); CREATE TEMP TABLE left_behind (x int)});
 	lose($zk, 'leaving', $node_a);
 	$holder->quit;
-	ok(defined poll_until(sub { $node_a->safe_psql('postgres', q{SELECT count(*) FROM pg_class WHERE relname = 'left_behind'}) eq '0' }, 5),
+	ok(defined poll_until(sub { $node_a->safe_psql('postgres', q{SELECT count(*) FROM pg_class WHERE relname = 'left_behind'}) eq '0' }),
 		'leaving: no temporary table is left');
 }
 

@@ -53,7 +53,7 @@ fault("all $coordinator nodes killed", 'lapse',
 			my $worker = worker_of($node_a);
 			my $is_next = sub { $_[0] != $worker && slurp_file("/proc/$_[0]/cmdline") =~ /zklock worker/ };
 			kill 'TERM', $worker;
-			poll_until(sub { ($next) = grep { eval { $is_next->($_) } } processes_of($node_a); $next }, 10)
+			poll_until(sub { ($next) = grep { eval { $is_next->($_) } } processes_of($node_a); $next })
 			  // die 'no worker comes back';
 			# It has just begun, and may have a lock of PostgreSQL's in its hands, without which no other process ends.
 			my $is_held_up;

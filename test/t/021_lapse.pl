@@ -23,7 +23,7 @@ sub logged
 {
 	my ($pattern, $offset, $timeout) = @_;
 	return defined poll_until(
-		sub { PostgreSQL::Test::Utils::slurp_file($log, $offset) =~ $pattern }, $timeout // 25);
+		sub { PostgreSQL::Test::Utils::slurp_file($log, $offset) =~ $pattern }, $timeout);
 }
 
 my $first_session = members($zk, 'a');
@@ -56,7 +56,7 @@ my $first_session = members($zk, 'a');
 	# to acquire again what one holds waits for the lease, and not for others
 	$idle->send(q{SELECT zk_lock_acquire('idle')});
 	$zk->proxy(1, 'pass');
-	is($idle->wait(10), $token, 'acquired again: waits until it is certain, same token');
+	is($idle->wait, $token, 'acquired again: waits until it is certain, same token');
 	ok(logged(qr/lease is current again, 4 held locks/, $offset), 'the recovery is in the log');
 	is(members($zk, 'a'), $first_session, 'the ZooKeeper session is the same');
 
@@ -87,7 +87,7 @@ my $first_session = members($zk, 'a');
 		$zk->proxy(1, 'pass');
 		sleep $pause;
 	}
-	unlike($holder->wait(10), qr/ERROR/, 'two short outages: the statement is not cancelled');
+	unlike($holder->wait, qr/ERROR/, 'two short outages: the statement is not cancelled');
 	unlike($holder->query('COMMIT'), qr/ERROR/, 'two short outages: it commits');
 	is(rows($node, 'twice'), 1, 'two short outages: the row is there');
 	unlike(PostgreSQL::Test::Utils::slurp_file($log, $offset), qr/lease lapsed/, 'two short outages: no lapse');
@@ -103,7 +103,7 @@ sub acquire_and_lose
 	my $offset = -s $log;
 	$session->query("SELECT zk_lock_acquire('$lock')");
 	lose($zk, $lock);
-	ok(logged(qr/lock "$lock" of process \d+ is lost.*Its node was deleted/s, $offset, 2), "$lock: the loss is in the log");
+	ok(logged(qr/lock "$lock" of process \d+ is lost.*Its node was deleted/s, $offset), "$lock: the loss is in the log");
 	return $lock;
 }
 
@@ -135,7 +135,7 @@ sub acquire_and_lose
 	like($session->query('SELECT 1'), qr/ZK001/, 'an acquire that failed acknowledges nothing');
 	$other->quit;
 	like($session->query("SELECT zk_xact_lock_acquire('$lock')"), qr/ZK001/, 'nor does one for the transaction');
-	like($session->query("SELECT zk_lock_acquire('$lock', timeout => '5 s')"), qr/^\d+$/, 'acquired again in the end');
+	like($session->query("SELECT zk_lock_acquire('$lock')"), qr/^\d+$/, 'acquired again in the end');
 	is($session->query('SELECT 1'), 1, 'that acknowledges it');
 	$session->query("SELECT zk_lock_release('$lock')");
 
@@ -162,9 +162,9 @@ sub acquire_and_lose
 	my $session = ZkTest::Session->new($node);
 	$session->query(q{SELECT zk_lock_acquire('notified')});
 	$session->send(q{SELECT pg_notify('channel', 'text'), pg_sleep(600)});
-	poll_until(sub { $node->safe_psql('postgres', q{SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'}) > 0 }, 10) // die 'not asleep';
+	poll_until(sub { $node->safe_psql('postgres', q{SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'}) > 0 }) // die 'not asleep';
 	$zk->delete(lock_directory('notified') . '/' . (contenders($zk, 'notified'))[0]);
-	like($session->wait(20) // '', qr/ZK001: lock "notified" is lost/, 'lost_after_notify: the error says so');
+	like($session->wait // '', qr/ZK001: lock "notified" is lost/, 'lost_after_notify: the error says so');
 	$session->quit;
 }
 
@@ -174,7 +174,7 @@ sub acquire_and_lose
 	$session->query("SELECT zk_lock_acquire('stack')") foreach 1 .. 3;
 	my ($contender) = contenders($zk, 'stack');
 	$zk->delete(lock_directory('stack') . "/$contender");
-	poll_until(sub { $session->query(q{SELECT zk_lock_is_held('stack')}) eq 'f' }, 2);
+	poll_until(sub { $session->query(q{SELECT zk_lock_is_held('stack')}) eq 'f' });
 	like($session->query(q{SELECT zk_lock_release('stack')}), qr/had been lost/, 'stack: the first release says so');
 	like($session->query(q{SELECT zk_lock_release('stack')}), qr/you don't own/, 'stack: there is nothing behind it');
 	$session->quit;
@@ -193,8 +193,8 @@ foreach my $statement ('ROLLBACK', q{SELECT zk_lock_release('backend')})
 	my $offset = -s $log;
 	$session->send("$comment$statement");
 	$zk->delete(lock_directory($lock) . "/$contender");
-	ok(logged(qr/lock "$lock" of process \d+ is lost/, $offset, 5), "$statement: lost while it is parsed");
-	unlike($session->wait(30), qr/ERROR/, "$statement is not cancelled");
+	ok(logged(qr/lock "$lock" of process \d+ is lost/, $offset), "$statement: lost while it is parsed");
+	unlike($session->wait, qr/ERROR/, "$statement is not cancelled");
 	$session->query('ROLLBACK; SELECT zk_lock_release_all()');
 	is($session->query('SELECT 1'), 1, "after $statement it goes on");
 	$session->quit;
@@ -246,7 +246,7 @@ like(
 	$session->query(q{BEGIN; INSERT INTO work VALUES ('idle'); SELECT zk_xact_lock_acquire('terminated')});
 	my ($contender) = contenders($zk, 'terminated');
 	$zk->delete(lock_directory('terminated') . "/$contender");
-	ok(logged(qr/terminating connection because lock "terminated" is lost/, $offset, 3), 'terminated while idle: the log says why');
+	ok(logged(qr/terminating connection because lock "terminated" is lost/, $offset), 'terminated while idle: the log says why');
 	like($session->query('SELECT 1'), qr/FATAL:  ZK001: /, 'terminated while idle: the connection is gone');
 
 	# without an xid nothing is in the way: only doomed
@@ -254,7 +254,7 @@ like(
 	$session->query(q{BEGIN; SELECT zk_xact_lock_acquire('doomed only')});
 	($contender) = contenders($zk, 'doomed only');
 	$zk->delete(lock_directory('doomed only') . "/$contender");
-	ok(defined poll_until(sub { $session->query('SELECT 1') =~ /ZK001/ }, 1),
+	ok(defined poll_until(sub { $session->query('SELECT 1') =~ /ZK001/ }),
 		'idle without a write: the connection stays, the statement fails');
 	is($session->query('ROLLBACK; SELECT 1'), 1, 'and after ROLLBACK it goes on');
 	$session->quit;

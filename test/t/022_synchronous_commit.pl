@@ -25,7 +25,7 @@ sub wait_for_sync_rep
 	return poll_until(
 		sub {
 			$node->safe_psql('postgres', 'SELECT wait_event FROM pg_stat_activity WHERE pid = ' . $session->backend) eq 'SyncRep';
-		}, $timeout // 10);
+		}, $timeout);
 }
 
 # what happens during the wait => how it happens
@@ -59,13 +59,13 @@ foreach my $strike (sort keys %strikes)
 		sub {
 			$probe->send(q{INSERT INTO work VALUES ('probe')}) if defined $probe->wait(0);
 			return wait_for_sync_rep($probe, 0.2);
-		}, 30) // die 'no commit waits';
+		}) // die 'no commit waits';
 	$session->send('COMMIT');
 	ok(defined wait_for_sync_rep($session), "$strike: COMMIT waits for a standby") or next;
 
 	$strikes{$strike}->($lock);
 	ok( defined poll_until(
-			sub { PostgreSQL::Test::Utils::slurp_file($node->logfile, $offset) =~ /lease lapsed|is lost/ }, 10),
+			sub { PostgreSQL::Test::Utils::slurp_file($node->logfile, $offset) =~ /lease lapsed|is lost/ }),
 		"$strike: it happened");
 	# longer than any timer or push takes
 	ok(!defined poll_until(sub { $session->answered }, 2), "$strike: COMMIT goes on waiting");
@@ -74,10 +74,10 @@ foreach my $strike (sort keys %strikes)
 	$zk->proxy(1, 'pass');
 	$node->safe_psql('postgres', q{ALTER SYSTEM RESET synchronous_standby_names});
 	$node->reload;
-	is($session->wait(10), '', "$strike: COMMIT returns without a warning when it may");
+	is($session->wait, '', "$strike: COMMIT returns without a warning when it may");
 	is($node->safe_psql('postgres', "SELECT count(*) FROM work WHERE what = '$strike'"), 1, "$strike: the row is there");
 	is($session->query('SELECT 1'), 1, "$strike: the connection goes on");
-	ok(defined poll_until(sub { contenders($zk, $lock) == 0 }, 3), "$strike: the lock is free then");
+	ok(defined poll_until(sub { contenders($zk, $lock) == 0 }), "$strike: the lock is free then");
 	$_->quit foreach $session, $probe;
 	wait_for_lease($node);
 }

@@ -38,7 +38,7 @@ sub wait_for_heartbeats
 {
 	my ($n) = @_;
 	my $before = heartbeats($zk, $node_a);
-	return poll_until(sub { heartbeats($zk, $node_a) >= $before + $n }, 30);
+	return poll_until(sub { heartbeats($zk, $node_a) >= $before + $n });
 }
 
 # Two transactions that hold a lock and have written: one in a statement, one idle.
@@ -58,7 +58,7 @@ sub begin_holding
 	poll_until(
 		sub {
 			$node_a->safe_psql('postgres', 'SELECT wait_event FROM pg_stat_activity WHERE pid = ' . $run{active}->backend) eq 'advisory';
-		}, 10) // die 'the statement does not wait';
+		}) // die 'the statement does not wait';
 	return \%run;
 }
 
@@ -75,7 +75,7 @@ sub begin_holding
 		is($run->{idle}->query(q{SELECT zk_lock_is_held('clock/steps/idle')}), 't', "$step days: the lock is held");
 	}
 	$blocker->query('SELECT pg_advisory_unlock(1)');
-	unlike($run->{active}->wait(10), qr/ERROR/, 'the statement ends by itself');
+	unlike($run->{active}->wait, qr/ERROR/, 'the statement ends by itself');
 	unlike($run->{$_}->query('COMMIT'), qr/ERROR/, "$_: COMMIT") foreach qw(active idle);
 	is(rows($node_a, 'steps'), 2, 'both rows are there');
 	unlike(PostgreSQL::Test::Utils::slurp_file($node_a->logfile, $offset), qr/lease lapsed|is lost/, 'no lapse, no loss');
@@ -92,7 +92,7 @@ foreach my $step (1, -1)
 	$waiter{$_}->send("SELECT zk_lock_acquire('clock/$what/$_')") foreach qw(active idle);
 	foreach my $kind (qw(active idle))
 	{
-		poll_until(sub { contenders($zk, "clock/$what/$kind") == 2 }, 10) // die 'no waiter';
+		poll_until(sub { contenders($zk, "clock/$what/$kind") == 2 }) // die 'no waiter';
 	}
 	$clock->set($step);
 	is(clock_offset($run->{idle}), $step, "$what: the clock is set");
@@ -108,7 +108,7 @@ foreach my $step (1, -1)
 					$granted{$kind} //= time if $waiter{$kind}->answered;
 				}
 				return keys %ended == 2 && keys %granted == 2;
-			}, 20), "$what: the holders ended and the waiters were granted")
+			}), "$what: the holders ended and the waiters were granted")
 	  or diag "ended: @{[sort keys %ended]}; granted: @{[sort keys %granted]}";
 	foreach my $kind (qw(active idle))
 	{

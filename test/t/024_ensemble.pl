@@ -54,7 +54,7 @@ sub begin_holding
 	my $token = $run->{holder}->query("BEGIN; INSERT INTO work VALUES ('$lock'); SELECT zk_xact_lock_acquire('$lock')");
 	die $token unless $token =~ /^\d+$/;
 	$run->{waiter}->send("SELECT zk_lock_acquire('$lock')");
-	poll_until(sub { contenders($zk, $lock) == 2 }, 10) // die "no waiter for $lock";
+	poll_until(sub { contenders($zk, $lock) == 2 }) // die "no waiter for $lock";
 	return $run;
 }
 
@@ -84,7 +84,7 @@ sub lead
 {
 	my ($server, $fault, $cure, $limit) = @_;
 	my $run = begin_holding($server);
-	$run->{holder}->send('SELECT pg_sleep(120)');
+	$run->{holder}->send('SELECT pg_sleep(3600)');
 	$fault->();
 	my ($ended, $granted);
 	poll_until(
@@ -94,7 +94,7 @@ sub lead
 			return defined $ended && defined $granted;
 		}, $limit);
 	my $answer = defined $ended ? $run->{holder}->wait : '';
-	my $commit = $run->{holder}->query('COMMIT; SELECT 1', 10);
+	my $commit = $run->{holder}->query('COMMIT; SELECT 1');
 	$cure->();
 	my $rows = row_is_there($run);
 	$_->kill_client foreach $run->{holder}, $run->{waiter};

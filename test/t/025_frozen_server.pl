@@ -19,7 +19,7 @@ my $number = 0;
 # What a backend is doing: how it gets there once it holds the lock, and what its client
 # sends while everything is stopped. A transaction has written a row before.
 my %states = (
-	'long query' => { run => 'SELECT pg_sleep(120)' },
+	'long query' => { run => 'SELECT pg_sleep(3600)' },
 	'idle, terminate' => { idle => 'terminate' },
 	'idle, doom' => { idle => 'doom' },
 	'COMMIT, terminate' => { idle => 'terminate', late => 'COMMIT' },
@@ -46,7 +46,7 @@ sub begin_holding
 		$holder->send($state->{run}) if $state->{run};
 		my $waiter = ZkTest::Session->new($node_b);
 		$waiter->send("SELECT zk_lock_acquire('$lock')");
-		poll_until(sub { contenders($zk, $lock) == 2 }, 10) // die "$name: no waiter";
+		poll_until(sub { contenders($zk, $lock) == 2 }) // die "$name: no waiter";
 		$run{$name} = { lock => $lock, holder => $holder, waiter => $waiter };
 	}
 	return \%run;
@@ -86,7 +86,7 @@ foreach my $order ('backends first', 'worker first')
 	{
 		$run->{$name}{holder}->send($states{$name}{late});
 	}
-	ok(defined poll_until(sub { all_granted($run) }, 20), "$order: the other server gets the locks meanwhile");
+	ok(defined poll_until(sub { all_granted($run) }), "$order: the other server gets the locks meanwhile");
 
 	my $at = time;
 	if ($order eq 'backends first')
@@ -97,7 +97,7 @@ foreach my $order ('backends first', 'worker first')
 	{
 		kill 'CONT', $worker, @others, $postmaster;
 		poll_until(
-			sub { PostgreSQL::Test::Utils::slurp_file($node_a->logfile) =~ /\[$worker\] (?:LOG|WARNING):.*$coordinator session \S+ ended/ }, 10)
+			sub { PostgreSQL::Test::Utils::slurp_file($node_a->logfile) =~ /\[$worker\] (?:LOG|WARNING):.*$coordinator session \S+ ended/ })
 		  // die 'the worker does not notice';
 		kill 'CONT', @backends;
 	}
@@ -108,7 +108,7 @@ foreach my $order ('backends first', 'worker first')
 		my $holder = $run->{$name}{holder};
 		if ($state->{run} || $state->{late})
 		{
-			my $answer = $holder->wait(10) // 'no answer';
+			my $answer = $holder->wait // 'no answer';
 			my $took = time - $at;
 			$slowest = $took if $took > $slowest;
 			# an idle one that is to be terminated may be, before it reads what it was sent
@@ -117,17 +117,17 @@ foreach my $order ('backends first', 'worker first')
 		}
 		elsif ($state->{idle} eq 'terminate')
 		{
-			ok(defined poll_until(sub { !kill 0, $holder->backend }, 5), "$order: $name: the connection is ended")
+			ok(defined poll_until(sub { !kill 0, $holder->backend }), "$order: $name: the connection is ended")
 			  if $order eq 'worker first';
 		}
 		else
 		{
-			like($holder->query('COMMIT', 10), qr/ZK001: /, "$order: $name: COMMIT fails");
+			like($holder->query('COMMIT'), qr/ZK001: /, "$order: $name: COMMIT fails");
 		}
 	}
 	note sprintf '%s: all had failed %.3f s after they went on', $order, $slowest;
 	kill 'CONT', $worker, @others, $postmaster;
-	ok( defined poll_until(sub { !kill 0, $run->{'idle, terminate'}{holder}->backend }, 5),
+	ok( defined poll_until(sub { !kill 0, $run->{'idle, terminate'}{holder}->backend }),
 		"$order: idle, terminate: the connection is ended") if $order eq 'backends first';
 	is($node_a->safe_psql('postgres', 'SELECT count(*) FROM work'), 0, "$order: no row is there");
 	end_holding($run);

@@ -149,7 +149,7 @@ sub acquire
 
 	my $offset = -s $node->logfile;
 	$zk->proxy(1, 'freeze');
-	poll_until(sub { PostgreSQL::Test::Utils::slurp_file($node->logfile, $offset) =~ /lease lapsed/ }, 20) // die 'no lapse';
+	poll_until(sub { PostgreSQL::Test::Utils::slurp_file($node->logfile, $offset) =~ /lease lapsed/ }) // die 'no lapse';
 	$explicit->execute('half', 10);
 	is_lost($explicit->sync, 'lapsed: a portal is not fetched on');
 	is_lost($implicit->sync, 'lapsed: Sync does not commit');

@@ -7,7 +7,6 @@ use strict;
 use warnings;
 
 use Test::More;
-use List::Util qw(min);
 use Time::HiRes qw(time);
 use ZkTest;
 
@@ -21,29 +20,34 @@ sub wait_for_run
 {
 	my ($session, $what) = @_;
 	my $question = "SELECT $what FROM pg_stat_activity WHERE pid = " . $session->backend;
-	poll_until(sub { $watcher->query($question) eq 't' }, 10) // die 'the statement does not run';
+	poll_until(sub { $watcher->query($question) eq 't' }) // die 'the statement does not run';
 	return;
 }
 
 # The push. The timer looks every 500 ms from the grant on; a loss right after the
-# grant is noticed earlier only if the worker says so. The best of some, since the machine
-# may be busy.
+# grant is noticed earlier only if the worker says so. One such result suffices, since the
+# machine may be busy.
 {
-	my @took;
-	foreach my $i (1 .. 5)
-	{
+	my ($i, @took, @wrong) = (0);
+	my $attempt = sub {
+		$i++;
 		my $session = ZkTest::Session->new($node);
 		$session->query("BEGIN; SELECT zk_xact_lock_acquire('push $i')");
 		my $granted = time;
-		$session->send('SELECT pg_sleep(60)');
+		$session->send('SELECT pg_sleep(3600)');
 		wait_for_run($session, q{wait_event = 'PgSleep'});
 		my ($contender) = contenders($zk, "push $i");
 		$zk->delete(lock_directory("push $i") . "/$contender");
-		like($session->wait(5) // '', qr/ERROR:  ZK001: /, 'node deleted: the statement is cancelled');
+		my $answer = $session->wait(BEFORE_RECHECK) // 'no answer';
 		push @took, time - $granted;
-		$session->quit;
-	}
-	cmp_ok(min(@took), '<', 0.4, 'and not only by the timer');
+		push @wrong, $answer if $answer !~ /ERROR:  ZK001: /;
+		$session->kill_client;
+		return $took[-1];
+	};
+	$attempt->() foreach 1 .. 4;
+	my $pushed = ever_faster_than(0.4, $attempt);
+	is("@wrong", '', 'node deleted: the statement is cancelled');
+	ok($pushed, 'and not only by the timer');
 	note 'cancelled ' . join(' ', map { sprintf '%.3f', $_ } @took) . ' s after the grant';
 }
 
@@ -72,7 +76,7 @@ CREATE FUNCTION swallow_blind(float8, text) RETURNS text LANGUAGE c AS '$library
 CREATE FUNCTION swallow_forever() RETURNS void LANGUAGE c AS '$library';
 CREATE FUNCTION swallow_once() RETURNS text LANGUAGE plpgsql AS \$\$
 BEGIN
-	PERFORM pg_sleep(60);
+	PERFORM pg_sleep(3600);
 EXCEPTION WHEN query_canceled THEN
 	RETURN 'swallowed';
 END \$\$;
@@ -84,7 +88,7 @@ END
 	$session->send('SELECT swallow_once()');
 	wait_for_run($session, q{wait_event = 'PgSleep'});
 	lose($zk, 'swallow once');
-	like($session->wait(5) // '', qr/ERROR:  ZK001: /, 'caught once: the statement fails all the same');
+	like($session->wait // '', qr/ERROR:  ZK001: /, 'caught once: the statement fails all the same');
 	$session->quit;
 
 	# nothing looked at interrupts, so it is a statement's start that finds out, in a
@@ -95,7 +99,7 @@ END
 	# it plans and runs its statement before it goes blind
 	wait_for_run($session, q{state = 'active' AND query ~ 'blind' AND clock_timestamp() - query_start > '0.2s'});
 	lose($zk, 'swallow blindly');
-	my $answer = $session->wait(5) // '';
+	my $answer = $session->wait // '';
 	like($answer, qr/ERROR:  ZK001: /, 'noticed inside: the statement fails');
 	unlike($answer, qr/caught/, 'noticed inside: WHEN OTHERS does not catch it');
 	$session->quit;
@@ -106,7 +110,7 @@ END
 	$session->send('SELECT swallow_forever()');
 	wait_for_run($session, q{wait_event = 'PgSleep'});
 	lose($zk, 'swallow forever');
-	my $took = poll_until(sub { !kill 0, $session->backend }, 10);
+	my $took = poll_until(sub { !kill 0, $session->backend });
 	ok(defined $took, 'caught for ever: the connection is ended') or $node->safe_psql('postgres', 'SELECT pg_terminate_backend(' . $session->backend . ')');
 	note sprintf 'ended after %.3f s', $took // -1;
 	$session->quit;

@@ -93,7 +93,7 @@ foreach my $round (1 .. $rounds)
 				{
 					complain(\$stuck, "$what: no answer");
 				}
-				elsif ($answer =~ /^\d+$/ && $session->query('SELECT 1', 5) eq '1')
+				elsif ($answer =~ /^\d+$/ && $session->query('SELECT 1') eq '1')
 				{
 					$held++;
 					my @nodes = contenders($zk, $lock);
@@ -129,7 +129,7 @@ is($stuck, 0, 'every statement ended, and the next acquire worked');
 cmp_ok($held, '>', 0, 'some were granted');
 diag join "\n", @complaints if @complaints;
 unlike(PostgreSQL::Test::Utils::slurp_file($node->logfile), qr/ ended, \d+ held locks/, 'the session lived through all of it');
-ok(defined poll_until(sub { sql($node, q{SELECT coalesce(trouble, '') FROM zk_session}) eq '' }, 40), 'and there is no trouble when it is over');
+ok(defined poll_until(sub { sql($node, q{SELECT coalesce(trouble, '') FROM zk_session}) eq '' }), 'and there is no trouble when it is over');
 
 # A create that was lost, was not there when it was looked for, and came all the same: a
 # network that was cut can deliver it later. Played by a foreign client. (etcd refuses it.)
@@ -147,11 +147,11 @@ unless (on_etcd())
 				$session->query(q{SELECT zk_lock_release('late')});
 				($uuid) = PostgreSQL::Test::Utils::slurp_file($node->logfile, $offset) =~ /orphaned node of request (\S+), lock "late"/;
 				return defined $uuid;
-			}, 20),
+			}),
 		'a create is lost, and looked out for');
 	$zk->proxy(1, 'pass');
 	my $late = $zk->hold(lock_directory('late') . "/_c_$uuid-lock-", 'late');
-	ok(defined poll_until(sub { contenders($zk, 'late') == 0 }, 3), 'it comes late and is deleted');
+	ok(defined poll_until(sub { contenders($zk, 'late') == 0 }), 'it comes late and is deleted');
 	like($session->query(q{SELECT zk_lock_try_acquire('late')}), qr/^\d+$/, 'the lock is free');
 	$late->release;
 	$session->quit;

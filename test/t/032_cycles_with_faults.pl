@@ -219,12 +219,12 @@ $zk->proxy(1, 'accept');
 foreach my $client (@clients)
 {
 	let_go($client) if $client->{step} eq 'hold';
-	defined $client->{session}->wait(30) or fail("client $client->{number}: no last answer");
+	defined $client->{session}->wait or fail("client $client->{number}: no last answer");
 	$client->{session}->quit;
 }
 wait_for_lease($node);
 ok( defined poll_until(
-		sub { !grep { /$contender/ } $zk->lsr(ROOT) }, 10),
+		sub { !grep { /$contender/ } $zk->lsr(ROOT) }),
 	'no node is left')
   or diag join "\n", grep { /$contender/ } $zk->lsr(ROOT);
 is(worker_of($node), $worker, 'the worker is the same as before');

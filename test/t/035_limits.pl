@@ -83,19 +83,19 @@ SKIP:
 	my ($holder, $waiter) = (ZkTest::Session->new($node), ZkTest::Session->new($other));
 	my $token = $holder->query(q{SELECT zk_lock_acquire('counted')});
 	$waiter->send(q{SELECT zk_lock_acquire('counted')});
-	poll_until(sub { contenders($zk, 'counted') == 2 }, 5) // die;
+	poll_until(sub { contenders($zk, 'counted') == 2 }) // die;
 	my $said = debug_worker($node, 'set variable zkl_worker.coordinator->requests = 1999999900', 'print zkl_worker.coordinator->requests');
 	like($said, qr/^\$1 = 1999999900/m, 'the counter is a hundred requests before its limit') or diag $said;
 	is($control->query(q{DO $$ BEGIN FOR i IN 1..100 LOOP PERFORM zk_lock_acquire('spent'), zk_lock_release('spent'); END LOOP; END $$}),
 		'', 'a hundred locks');
-	ok(defined poll_until(sub { my $pid = worker(); $pid ne '' && $pid ne $worker }, 10), 'another worker is there');
+	ok(defined poll_until(sub { my $pid = worker(); $pid ne '' && $pid ne $worker }), 'another worker is there');
 	like(log_since($node, $offset), qr/restarting the worker before the client library's request numbers run out/, 'and the log says why');
 	wait_for_lease($node);
 	is($holder->query(q{SELECT zk_fencing_token('counted')}), $token, 'the lock is still held');
 	is(join(' ', grep { /^a-/ } split / /, members($zk)), join(' ', grep { /^a-/ } split / /, $session), 'on the same ZooKeeper session');
 	ok(!$waiter->answered, 'nobody else was granted');
 	$holder->quit;
-	like($waiter->wait(5), qr/^\d+$/, 'until it was released');
+	like($waiter->wait, qr/^\d+$/, 'until it was released');
 	$waiter->quit;
 }
 
@@ -111,7 +111,7 @@ SKIP:
 	ok(limit($worker, 'nofile=4:'), 'the worker may open no file');
 	my $offset = -s $node->logfile;
 	$zk->proxy(1, 'cut');
-	ok(defined poll_until(sub { log_since($node, $offset) =~ /lease lapsed/ }, 12), 'no descriptors: the lease lapses');
+	ok(defined poll_until(sub { log_since($node, $offset) =~ /lease lapsed/ }), 'no descriptors: the lease lapses');
 	my $before = cpu($worker);
 	my $start = time;
 	like($control->query(q{SELECT zk_lock_acquire('x', timeout => '2 s')}), qr/ERROR:  ZK003: .*DETAIL:/s, 'no descriptors: no lock, and why: '
@@ -123,7 +123,7 @@ SKIP:
 	wait_for_lease($node);
 	is(worker(), $worker, 'descriptors are back: the same worker has a lease');
 	$holder->quit;
-	ok(defined poll_until(sub { contenders($zk, 'descriptors') == 0 }, 5), 'and nothing is left');
+	ok(defined poll_until(sub { contenders($zk, 'descriptors') == 0 }), 'and nothing is left');
 }
 
 # A backend that can open nothing takes and gives locks all the same.
@@ -149,7 +149,7 @@ SKIP:
 		my $old = worker();
 		$control->query("SELECT pg_terminate_backend($old)") if $old ne '';
 		# it ends, and another one is there or has ended as well
-		poll_until(sub { my $pid = worker(); $ends->() > $before + ($old ne '') || $pid ne '' && $pid ne $old }, 10) // die;
+		poll_until(sub { my $pid = worker(); $ends->() > $before + ($old ne '') || $pid ne '' && $pid ne $old }) // die;
 		my $is = worker();
 		$seen{ $is eq '' ? 'does not start' : 'starts' }++;
 		# whether it gets as far as to a ZooKeeper session, or waits for better times
@@ -162,7 +162,7 @@ SKIP:
 	cmp_ok($seen{'gets a lock'}, '>', 0, 'and enough for others');
 	my $old = worker();
 	$control->query("SELECT pg_terminate_backend($old)") if $old ne '';
-	poll_until(sub { my $pid = worker(); $pid ne '' && $pid ne $old }, 10) // die;
+	poll_until(sub { my $pid = worker(); $pid ne '' && $pid ne $old }) // die;
 	wait_for_lease($node);
 	unlike(log_since($node, $offset), qr/terminated by signal|PANIC|all server processes/, 'none took the server with it');
 	is($control->query('SELECT 1'), '1', 'whose connections are as they were');
@@ -182,7 +182,7 @@ unless (on_etcd())
 	is($code, 0, 'a long list');
 	my $old = worker();
 	$control->query("SELECT pg_terminate_backend($old)");
-	poll_until(sub { my $pid = worker(); $pid ne '' && $pid ne $old }, 10) // die;
+	poll_until(sub { my $pid = worker(); $pid ne '' && $pid ne $old }) // die;
 	wait_for_lease($node);
 	my $holder = ZkTest::Session->new($node);
 	$holder->query(q{SELECT zk_lock_acquire('memory')});
@@ -191,18 +191,18 @@ unless (on_etcd())
 	ok(limit(worker(), 'data=1:'), 'the worker gets no more memory');
 	$_->send(q{SELECT zk_lock_acquire('needy', timeout => '4 s')}) foreach @sessions;
 	my $evidence = qr/out of memory|client library: .*failed while receiving|no answer from ZooKeeper/;
-	ok(defined poll_until(sub { log_since($node, $offset) =~ $evidence }, 10), 'memory: it is missed: ' . (log_since($node, $offset) =~ /($evidence)/ ? $1 : ''));
-	$_->wait(10) // fail('memory: a wait does not end') foreach @sessions;
+	ok(defined poll_until(sub { log_since($node, $offset) =~ $evidence }), 'memory: it is missed: ' . (log_since($node, $offset) =~ /($evidence)/ ? $1 : ''));
+	$_->wait // fail('memory: a wait does not end') foreach @sessions;
 	# one of them may have been granted the lock before the memory ran out
 	$_->query('SELECT zk_lock_release_all()') foreach @sessions;
-	poll_until(sub { my $pid = worker(); $pid =~ /^\d+$/ && limit($pid, 'data=unlimited:') }, 10) // die;
+	poll_until(sub { my $pid = worker(); $pid =~ /^\d+$/ && limit($pid, 'data=unlimited:') }) // die;
 	wait_for_lease($node);
-	like($sessions[0]->query(q{SELECT zk_lock_acquire('needy', timeout => '5 s')}), qr/^\d+$/, 'memory: when there is some, the lock can be had');
+	like($sessions[0]->query(q{SELECT zk_lock_acquire('needy')}), qr/^\d+$/, 'memory: when there is some, the lock can be had');
 	unlike(log_since($node, $offset), qr/terminated by signal|PANIC|all server processes/, 'memory: it did not take the server with it');
 	# held or lost, it can say so
 	like($holder->query('SELECT zk_lock_release_all()'), qr/^1$/m, 'memory: the connection is as it was');
 	$_->kill_client foreach @sessions, $holder;
-	ok(defined poll_until(sub { !grep { /^_c_/ } $zk->ls($directory) }, 5), 'memory: nothing is left');
+	ok(defined poll_until(sub { !grep { /^_c_/ } $zk->ls($directory) }), 'memory: nothing is left');
 }
 
 $control->quit;

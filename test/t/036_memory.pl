@@ -80,7 +80,7 @@ foreach my $round (1 .. $rounds)
 		else { $failed++; diag $answer; }
 	}
 	# The releases do not wait for ZooKeeper: a sample is of a worker that has nothing to do.
-	poll_until(sub { contenders($zk, 'soak/all') == 0 }, 10) // die 'nodes are left';
+	poll_until(sub { contenders($zk, 'soak/all') == 0 }) // die 'nodes are left';
 	foreach my $process (keys %processes)
 	{
 		push @{ $sample{$process} }, memory($processes{$process});
@@ -132,10 +132,10 @@ foreach my $what (sort keys %ends)
 		my $before = $count->();
 		$control->query(q{SELECT zk_lock_acquire('ends')});
 		$ends{$what}->();
-		poll_until(sub { $count->() > $before }, 10) // die "$what $i: not back";
+		poll_until(sub { $count->() > $before }) // die "$what $i: not back";
 		$control->query(q{SELECT zk_lock_release_all()});
 		next unless $i % ($times / 10) == 0;
-		poll_until(sub { $control->query(q{SELECT zk_lock_acquire('ends', timeout => '5 s') > 0, zk_lock_release('ends')}) eq 't|t' }, 10) // die;
+		poll_until(sub { $control->query(q{SELECT zk_lock_acquire('ends', timeout => '5 s') > 0, zk_lock_release('ends')}) eq 't|t' }) // die;
 		push @memory, memory($worker);
 		push @files, descriptors($worker);
 	}

@@ -1,6 +1,8 @@
 # A server that answers a reconnect with another ZooKeeper session than the one that was asked
 # for, as ClickHouse Keeper did (#116690): that is expiry, although everything looks connected. The
 # holder is told at once; the nodes of the old one go when its time is over; nobody holds beside anybody.
+#
+# This file runs alone: it checks how soon the old session expires.
 
 use strict;
 use warnings;
@@ -24,16 +26,16 @@ my $writer = ZkTest::Session->new($node);
 my $waiter = ZkTest::Session->new($other);
 my $token = $idle->query(q{SELECT zk_lock_acquire('idle')});
 $writer->query(q{BEGIN; INSERT INTO work VALUES ('replaced'); SELECT zk_xact_lock_acquire('writer')});
-$writer->send('SELECT pg_sleep(60)');
-poll_until(sub { sql($node, 'SELECT wait_event FROM pg_stat_activity WHERE pid = ' . $writer->backend) eq 'PgSleep' }, 10) // die 'not asleep';
+$writer->send('SELECT pg_sleep(3600)');
+poll_until(sub { sql($node, 'SELECT wait_event FROM pg_stat_activity WHERE pid = ' . $writer->backend) eq 'PgSleep' }) // die 'not asleep';
 $waiter->send(q{SELECT zk_lock_acquire('idle')});
-poll_until(sub { contenders($zk, 'idle') == 2 }, 5) // die;
+poll_until(sub { contenders($zk, 'idle') == 2 }) // die;
 
 $zk->proxy(1, 'forget_session');
 my $start = time;
 $zk->proxy(1, 'cut');
-ok(defined poll_until(sub { $zk->proxy(1, 'status') =~ /fired=1/ }, 5), 'the server has answered with another ZooKeeper session');
-my $told = $writer->wait(10) // '';
+ok(defined poll_until(sub { $zk->proxy(1, 'status') =~ /fired=1/ }), 'the server has answered with another ZooKeeper session');
+my $told = $writer->wait // '';
 like($told, qr/ERROR:  ZK001:/, 'the writer is told');
 ok(!$waiter->answered, 'before anybody else is granted');
 like($idle->query('SELECT 1'), qr/ERROR:  ZK001:/, 'so is the idle holder');

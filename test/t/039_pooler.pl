@@ -48,7 +48,7 @@ if ($pid == 0)
 	exec $program, "$dir/pgbouncer.ini" or POSIX::_exit(127);
 }
 END { local $?; if ($pid) { kill 'KILL', $pid; waitpid $pid, 0; } }
-ok(defined poll_until(sub { -S "$dir/.s.PGSQL.$port" }, 10), 'pgbouncer runs') or die slurp_file("$dir/out");
+ok(defined poll_until(sub { -S "$dir/.s.PGSQL.$port" }), 'pgbouncer runs') or die slurp_file("$dir/out");
 
 # zklock-run needs a session of its own, and notices a server connection that already has its lock.
 {
@@ -79,12 +79,12 @@ sub client { my ($pool) = @_; return ZkTest::Session->new(Pool->new($pool)); }
 	$two->send(q{BEGIN; SELECT zk_lock_is_held('pooled'); SELECT zk_xact_lock_acquire('pooled')});
 	ok(!defined $two->wait(0.3), 'transaction mode: the other client waits for the backend');
 	$one->query('COMMIT');
-	my $answer = $two->wait(5) // '';
+	my $answer = $two->wait // '';
 	like($answer, qr/^f\n\d+$/, 'transaction mode: the next client does not find it held, and gets it itself');
 	cmp_ok((split /\n/, $answer)[1], '>', $token, 'transaction mode: with a higher token');
 	# a client that dies takes its transaction with it
 	$two->kill_client;
-	ok(nodes_become($zk, 'pooled', 0, 3), 'transaction mode: a client that dies leaves nothing');
+	ok(nodes_become($zk, 'pooled', 0), 'transaction mode: a client that dies leaves nothing');
 
 	# what the README warns of: a backend-level lock stays with the backend
 	$one->query(q{SELECT zk_lock_acquire('stays')});
@@ -92,7 +92,7 @@ sub client { my ($pool) = @_; return ZkTest::Session->new(Pool->new($pool)); }
 	is($three->query(q{SELECT zk_lock_is_held('stays')}), 't', 'transaction mode: a backend-level lock is the next client\'s');
 	is($three->query('SELECT zk_lock_release_all()'), 1, 'and goes when that gives it back');
 	$_->quit foreach $one, $three;
-	ok(nodes_become($zk, 'stays', 0, 3), 'transaction mode: nothing is left');
+	ok(nodes_become($zk, 'stays', 0), 'transaction mode: nothing is left');
 }
 
 # Unless it is refused there: a mistake is the error of who makes it, and of nobody else.
@@ -117,7 +117,7 @@ sub client { my ($pool) = @_; return ZkTest::Session->new(Pool->new($pool)); }
 	my $two = client('sessions');
 	is($two->query('SELECT pg_backend_pid()'), $backend, 'session mode: the next client has the same backend');
 	is($two->query(q{SELECT zk_lock_is_held('of a client')}), 'f', 'session mode: and does not hold the lock');
-	ok(nodes_become($zk, 'of a client', 0, 3), 'session mode: which is free');
+	ok(nodes_become($zk, 'of a client', 0), 'session mode: which is free');
 	$two->kill_client;
 
 	# a lost lock makes every statement of its backend fail: not those of the next client
@@ -125,7 +125,7 @@ sub client { my ($pool) = @_; return ZkTest::Session->new(Pool->new($pool)); }
 	$one->query(q{SELECT zk_lock_acquire('lost')});
 	my $path = lock_directory('lost');
 	$zk->delete("$path/$_") foreach $zk->ls($path);
-	ok(defined poll_until(sub { $one->query('SELECT 1') =~ /ZK001/ }, 3), 'session mode: a lock is lost');
+	ok(defined poll_until(sub { $one->query('SELECT 1') =~ /ZK001/ }), 'session mode: a lock is lost');
 	$one->kill_client;
 	$two = client('sessions');
 	is($two->query('SELECT 1'), 1, 'session mode: the next client can work');

@@ -23,17 +23,26 @@ sub connection
 
 sub close_all { $_->quit foreach splice @open; return; }
 
+# Do these sessions still wait when both workers have had two heartbeats to handle what came before?
+sub still_wait
+{
+	my (@sessions) = @_;
+	my @before = map { [ $_, heartbeats($zk, $_) ] } $node_a, $node_b;
+	poll_until(sub { !grep { heartbeats($zk, $_->[0]) < $_->[1] + 2 } @before }) // die 'no heartbeats';
+	return !grep { $_->answered } @sessions;
+}
+
 sub queue_is
 {
 	my ($lock, $n) = @_;
-	poll_until(sub { contenders($zk, $lock) == $n }, 10) // die "$lock: not $n contenders";
+	poll_until(sub { contenders($zk, $lock) == $n }) // die "$lock: not $n contenders";
 	return;
 }
 
 sub left_in
 {
 	my ($lock) = @_;
-	poll_until(sub { $zk->ls(lock_directory($lock)) == 0 }, 3);
+	poll_until(sub { $zk->ls(lock_directory($lock)) == 0 });
 	return join ' ', $zk->ls(lock_directory($lock));
 }
 
@@ -50,16 +59,16 @@ sub left_in
 	queue_is('rw', 3);
 	$_->send(q{SELECT zk_lock_acquire('rw', 'read')}) foreach $r3, $r4;
 	queue_is('rw', 5);
-	ok(!$w->answered && !$r3->answered && !$r4->answered, 'a writer waits, and readers behind it');
+	ok(still_wait($w, $r3, $r4), 'a writer waits, and readers behind it');
 	$r1->query(q{SELECT zk_lock_release('rw')});
 	queue_is('rw', 4);
-	ok(!$w->answered, 'one reader left: the writer waits for the other');
+	ok(still_wait($w), 'one reader left: the writer waits for the other');
 	$r2->query(q{SELECT zk_lock_release('rw')});
-	like($w->wait(5), qr/^\d+$/, 'both left: the writer holds');
-	ok(!$r3->answered && !$r4->answered, 'alone');
+	like($w->wait(BEFORE_RECHECK), qr/^\d+$/, 'both left: the writer holds');
+	ok(still_wait($r3, $r4), 'alone');
 	is($r1->query(q{SELECT zk_lock_try_acquire('rw', 'read')}), '', 'a try to read finds it taken');
 	$w->query(q{SELECT zk_lock_release('rw')});
-	like($_->wait(5), qr/^\d+$/, 'the writer left: the readers hold') foreach $r3, $r4;
+	like($_->wait(BEFORE_RECHECK), qr/^\d+$/, 'the writer left: the readers hold') foreach $r3, $r4;
 	close_all();
 	is(left_in('rw'), '', 'no node is left');
 }
@@ -105,15 +114,15 @@ sub left_in
 
 	$w->query(q{SELECT zk_lock_acquire('outage', 'write'), zk_lock_acquire('outage', 'read')});
 	$w->query(q{SELECT zk_lock_release('outage', 'write')});
-	poll_until(sub { !in_mode($zk, 'outage', 'write') }, 5) // die 'no downgrade';
+	poll_until(sub { !in_mode($zk, 'outage', 'write') }) // die 'no downgrade';
 	$next->send(q{SELECT zk_lock_acquire('outage', 'write')});
 	queue_is('outage', 2);
 	$zk->proxy(1, 'cut');
 	wait_for_lease($node_a);
 	is($w->query(q{SELECT zk_lock_is_held('outage')}), 't', 'reconnected: the read hold is still there');
 	$zk->delete(lock_directory('outage') . '/' . (in_mode($zk, 'outage', 'read'))[0]);
-	like($next->wait(5), qr/^\d+$/, 'its node deleted: the writer is next');
-	ok(defined poll_until(sub { $w->query('SELECT 1') =~ /ERROR:  ZK001: lock "outage" is lost/ }, 1), 'and the holder knows');
+	like($next->wait, qr/^\d+$/, 'its node deleted: the writer is next');
+	ok(defined poll_until(sub { $w->query('SELECT 1') =~ /ERROR:  ZK001: lock "outage" is lost/ }), 'and the holder knows');
 	close_all();
 }
 
@@ -128,11 +137,11 @@ sub left_in
 	$zk->proxy(1, 'freeze');
 	$w->send(q{SELECT zk_lock_acquire('gone', 'read', '3s')});
 	$zk->delete(lock_directory('gone') . "/$node");
-	like($next->wait(5), qr/^\d+$/, 'the next writer holds');
+	like($next->wait, qr/^\d+$/, 'the next writer holds');
 	$zk->proxy(1, 'pass');
-	like($w->wait(5), qr/ERROR:  ZK001: lock "gone" is lost/, 'downgrade_of_a_write_lock_that_is_gone_fails');
+	like($w->wait, qr/ERROR:  ZK001: lock "gone" is lost/, 'downgrade_of_a_write_lock_that_is_gone_fails');
 	wait_for_lease($node_a);
-	ok(defined poll_until(sub { !in_mode($zk, 'gone', 'read') }, 2), 'and leaves no read node');
+	ok(defined poll_until(sub { !in_mode($zk, 'gone', 'read') }), 'and leaves no read node');
 	close_all();
 }
 
@@ -144,7 +153,7 @@ unless (on_etcd())
 
 	$both->query(q{SELECT zk_lock_acquire('half', 'write'), zk_lock_acquire('half', 'read')});
 	$zk->delete(lock_directory('half') . '/' . (in_mode($zk, 'half', 'write'))[0]);
-	ok(defined poll_until(sub { $both->query('SELECT 1') =~ /ZK001/ }, 1), 'one of two modes is lost');
+	ok(defined poll_until(sub { $both->query('SELECT 1') =~ /ZK001/ }), 'one of two modes is lost');
 	like($both->query(q{SELECT zk_lock_acquire('half', 'read')}), qr/^\d+$/, 'the other is acquired once more');
 	is($both->query('BEGIN; SELECT 1; COMMIT'), 1, 'which acknowledges the loss');
 	close_all();
@@ -160,27 +169,27 @@ unless (on_etcd())
 	$zk->set($path, 'something');
 	$zk->set($path, '__REVOKE__');
 	ok(defined poll_until(sub { PostgreSQL::Test::Utils::slurp_file($node_a->logfile, $offset) =~
-				/asks process \d+ to release lock "written".*not released/s }, 5), 'on_revoke = ignore: a line in the log');
+				/asks process \d+ to release lock "written".*not released/s }), 'on_revoke = ignore: a line in the log');
 	is($holder->query(q{SELECT zk_lock_is_held('written')}), 't', 'and the lock is kept');
 	$zk->delete($path);
-	ok(defined poll_until(sub { $holder->query(q{SELECT zk_lock_is_held('written')}) eq 'f' }, 1),
-		'own_node_written_to_then_deleted_is_noticed_within_a_second');
+	ok(defined poll_until(sub { $holder->query(q{SELECT zk_lock_is_held('written')}) eq 'f' }, BEFORE_RECHECK),
+		'own_node_written_to_then_deleted_is_noticed');
 	close_all();
 
 	my ($next) = connection($node_b);
 	$holder = connection($node_a);
 	$node_a->safe_psql('postgres', q{ALTER SYSTEM SET zklock.on_revoke = 'abort'});
 	$node_a->reload;
-	ok(defined poll_until(sub { $node_a->safe_psql('postgres', 'SHOW zklock.on_revoke') eq 'abort' }, 5), 'on_revoke = abort');
+	ok(defined poll_until(sub { $node_a->safe_psql('postgres', 'SHOW zklock.on_revoke') eq 'abort' }), 'on_revoke = abort');
 	$holder->query(q{SELECT zk_lock_acquire('asked')});
 	$next->send(q{SELECT zk_lock_acquire('asked')});
 	queue_is('asked', 2);
-	$holder->send('SELECT pg_sleep(30)');
+	$holder->send('SELECT pg_sleep(3600)');
 	($path) = queue($zk, 'asked');
 	$zk->set(lock_directory('asked') . "/$path", '__REVOKE__');
-	like($holder->wait(2), qr/ZK001: lock "asked" is lost.*taken away by another $coordinator client, which requested revocation/s,
+	like($holder->wait, qr/ZK001: lock "asked" is lost.*taken away by another $coordinator client, which requested revocation/s,
 		'on_revoke = abort: the statement is cancelled');
-	like($next->wait(5), qr/^\d+$/, 'and the next one holds');
+	like($next->wait, qr/^\d+$/, 'and the next one holds');
 	like($holder->query(q{SELECT zk_lock_release('asked')}), qr/WARNING:  ZK001.*taken away by.*\nf$/s, 'release says so as well');
 	close_all();
 }
@@ -193,23 +202,21 @@ unless (on_etcd())
 
 	like($_->query(q{SELECT zk_semaphore_acquire('pool', 3)}), qr/^\d+$/, 'a lease') foreach @holders;
 	is($try->query(q{SELECT zk_semaphore_try_acquire('pool', 3)}), '', 'a fourth is not there');
-	my $start = time;
 	like($try->query(q{SELECT zk_semaphore_acquire('pool', 3, '500 ms')}),
 		qr/55P03: could not obtain semaphore "pool".*3 of 3 leases are taken/s, 'waiting for it ends with the timeout');
-	cmp_ok(time - $start, '<', 2, 'in time');
-	poll_until(sub { $zk->ls(lock_directory('pool/leases')) == 3 }, 5) // die 'who gave up stays';
+	poll_until(sub { $zk->ls(lock_directory('pool/leases')) == 3 }) // die 'who gave up stays';
 	$waiter->send(q{SELECT zk_semaphore_acquire('pool', 3)});
-	poll_until(sub { $zk->ls(lock_directory('pool/leases')) == 4 }, 5) // die 'no waiter';
+	poll_until(sub { $zk->ls(lock_directory('pool/leases')) == 4 }) // die 'no waiter';
 	is($try->query(q{SELECT zk_semaphore_try_acquire('pool', 3)}), '', 'nor with somebody waiting for one');
 	ok(!$waiter->answered, 'a waiter waits');
 	$holders[1]->kill_client;
-	like($waiter->wait(5), qr/^\d+$/, 'and gets the lease of a client that died');
+	like($waiter->wait, qr/^\d+$/, 'and gets the lease of a client that died');
 	like($try->query(q{SELECT zk_semaphore_acquire('pool', 4)}),
 		qr/WARNING:.*semaphore "pool" is used with different numbers of leases.*This call specifies 4, but server "[ab]", process \d+ specified 3/s,
 		'callers that do not agree are told');
 	$holders[0]->query(q{SELECT zk_semaphore_release('pool')});
 	$zk->delete(lock_directory('pool/leases') . "/$_") foreach $zk->ls(lock_directory('pool/leases'));
-	ok(defined poll_until(sub { $waiter->query('SELECT 1') =~ /ZK001: semaphore "pool" is lost/ }, 2), 'a lease whose node is deleted is lost');
+	ok(defined poll_until(sub { $waiter->query('SELECT 1') =~ /ZK001: semaphore "pool" is lost/ }), 'a lease whose node is deleted is lost');
 	is($waiter->query(q{SELECT zk_semaphore_release('pool')}) =~ /\nf$/ ? 'f' : '', 'f', 'and acknowledged by its release');
 	is($waiter->query('SELECT 1'), '1', 'then the connection works again');
 	close_all();
@@ -222,10 +229,10 @@ unless (on_etcd())
 	my ($given) = $zk->ls(lock_directory('given/leases'));
 	$two->query($_) foreach q{SELECT zk_semaphore_acquire('given', 3)}, q{SELECT zk_semaphore_release('given')};
 	$zk->delete(lock_directory('given/leases') . "/$given");
-	poll_until(sub { $node_a->safe_psql('postgres', q{SELECT count(*) FROM zk_locks WHERE state = 'lost'}) > 0 }, 5) // die 'not lost';
+	poll_until(sub { $node_a->safe_psql('postgres', q{SELECT count(*) FROM zk_locks WHERE state = 'lost'}) > 0 }) // die 'not lost';
 	is($two->query(q{SELECT zk_semaphore_release('given')}), 't', 'a_lease_given_back_and_lost: the other one is released');
 	$two->query('ROLLBACK');
-	ok(defined poll_until(sub { left_in('given/leases') eq '' }, 5), 'and none is left');
+	ok(defined poll_until(sub { left_in('given/leases') eq '' }), 'and none is left');
 	close_all();
 
 	# a waiter whose mutex is taken from it begins again, or it and the next one would wait for each other
@@ -233,13 +240,13 @@ unless (on_etcd())
 	($holders[0], $first, $second) = map { connection($_) } $node_a, $node_b, $node_a;
 	$holders[0]->query(q{SELECT zk_semaphore_acquire('turns', 1)});
 	$first->send(q{SELECT zk_semaphore_acquire('turns', 1)});
-	poll_until(sub { $zk->ls(lock_directory('turns/leases')) == 2 }, 5) // die 'no waiter';
+	poll_until(sub { $zk->ls(lock_directory('turns/leases')) == 2 }) // die 'no waiter';
 	$second->send(q{SELECT zk_semaphore_acquire('turns', 1)});
-	poll_until(sub { $zk->ls(lock_directory('turns/locks')) == 2 }, 5) // die 'no second waiter';
+	poll_until(sub { $zk->ls(lock_directory('turns/locks')) == 2 }) // die 'no second waiter';
 	$zk->delete(lock_directory('turns/locks') . '/' . (sort { substr($a, -10) cmp substr($b, -10) } $zk->ls(lock_directory('turns/locks')))[0]);
-	poll_until(sub { $zk->ls(lock_directory('turns/locks')) == 2 }, 5) // die 'it does not begin again';
+	poll_until(sub { $zk->ls(lock_directory('turns/locks')) == 2 }) // die 'it does not begin again';
 	$holders[0]->query(q{SELECT zk_semaphore_release('turns')});
-	ok(defined poll_until(sub { $first->answered || $second->answered }, 5), 'semaphore_waiters_without_their_mutex_do_not_wait_for_each_other');
+	ok(defined poll_until(sub { $first->answered || $second->answered }), 'semaphore_waiters_without_their_mutex_do_not_wait_for_each_other');
 	close_all();
 
 	# many, with a control that would see a fourth

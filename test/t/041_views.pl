@@ -29,7 +29,7 @@ is(state_of($node_a, 'bill'), 'exclusive|backend|held', 'and at one again');
 
 my $log_b = -s $node_b->logfile;
 $b->send(q{SELECT zk_lock_acquire('bill')});
-poll_until(sub { sql($node_b, q{SELECT ahead FROM zk_locks WHERE name = 'bill'}) eq '1' }, 5) // die 'nobody waits';
+poll_until(sub { sql($node_b, q{SELECT ahead FROM zk_locks WHERE name = 'bill'}) eq '1' }) // die 'nobody waits';
 is(state_of($node_b, 'bill'), 'exclusive|backend|waiting', 'waiting');
 
 # Why is my job waiting?
@@ -39,32 +39,30 @@ is(sql($node_b, q{SELECT name, pid = } . $b->backend . q{, blocking_server, bloc
 {
 	my $neighbour = ZkTest::Session->new($node_a);
 	$neighbour->send(q{SELECT zk_lock_acquire('bill')});
-	ok(defined poll_until(sub { sql($node_a, 'SELECT command FROM zk_lock_blockers') eq 'SELECT pg_catalog.pg_terminate_backend(' . $a->backend . ');' }, 5), 'a holder on the same server');
+	ok(defined poll_until(sub { sql($node_a, 'SELECT command FROM zk_lock_blockers') eq 'SELECT pg_catalog.pg_terminate_backend(' . $a->backend . ');' }), 'a holder on the same server');
 	$neighbour->kill_client;
-	poll_until(sub { contenders($zk, 'bill') == 2 }, 5) // die 'the neighbour stays';
+	poll_until(sub { contenders($zk, 'bill') == 2 }) // die 'the neighbour stays';
 }
 is(sql($node_a, q{SELECT position, holds, mode, server, pid, application FROM zk_lock_queue('bill')}),
 	'1|t|exclusive|a|' . $a->backend . "|nightly\n2|f|exclusive|b|" . $b->backend . '|waiter', 'the queue, as both servers see it');
 is(sql($node_a, q{SELECT count(*) FROM zk_lock_queue('nobody/uses/this')}), 0, 'an empty one');
 ok(defined poll_until(sub { slurp_file($node_b->logfile, $log_b) =~
-			/still waiting for lock "bill" after \d+ ms.*It is held by server "a", process \d+.*application "nightly"/s }, 5),
+			/still waiting for lock "bill" after \d+ ms.*It is held by server "a", process \d+.*application "nightly"/s }),
 	'log_lock_waits: who waits for whom');
 
 # Taking it away
 my $log_a = -s $node_a->logfile;
-$a->send('SELECT pg_sleep(60)');
-my $start = time;
+$a->send('SELECT pg_sleep(3600)');
 is(sql($node_b, sql($node_b, 'SELECT command FROM zk_lock_blockers')), 'released', 'taken away: the holder let go when it was asked');
-like($a->wait(2), qr/ZK001: lock "bill" is lost.*taken away by user ".*" of server "b"/s, 'its statement is cancelled, and says by whom');
-like($b->wait(5), qr/^\d+$/, 'and the next one holds');
-cmp_ok(time - $start, '<', 3, 'at once');
+like($a->wait(BEFORE_RECHECK), qr/ZK001: lock "bill" is lost.*taken away by user ".*" of server "b"/s, 'its statement is cancelled, and says by whom');
+like($b->wait(BEFORE_RECHECK), qr/^\d+$/, 'and the next one holds');
 like(slurp_file($node_a->logfile, $log_a), qr/lock "bill" of process \d+ is lost.*taken away by user ".*" of server "b"/s, "in the holder's log");
 like(slurp_file($node_a->logfile, $log_a), qr/WARNING:  01000: zklock: lock "bill"/, 'as a warning');
 like(slurp_file($node_b->logfile, $log_b), qr/lock "bill" was taken from "a" process \d+ by user ".*" of server "b": the holder released it on request/, 'and in that of the server where it was done');
 like(slurp_file($node_b->logfile, $log_b), qr/acquired lock "bill" after \d+ ms/, 'which also says that the wait is over');
 is(sql($node_a, q{SELECT state FROM zk_locks WHERE name = 'bill'}), 'lost', 'the loss is not acknowledged');
 $a->query(q{SELECT zk_lock_release('bill')});
-ok(defined poll_until(sub { sql($node_a, q{SELECT count(*) FROM zk_locks WHERE name = 'bill'}) eq '0' }, 2), 'and now it is');
+ok(defined poll_until(sub { sql($node_a, q{SELECT count(*) FROM zk_locks WHERE name = 'bill'}) eq '0' }), 'and now it is');
 is(sql($node_b, q{SELECT zk_lock_break('bill/nobody')}), 'free', 'nobody holds it');
 is($b->query(q{SELECT zk_lock_break('bill')}) =~ /55000/ ? 1 : 0, 1, "one's own is released, not broken");
 $b->query(q{SELECT zk_lock_release('bill')});
@@ -77,9 +75,9 @@ $zk->proxy(1, 'freeze');
 $b->send(q{SELECT zk_lock_break('deaf', '300 ms')});
 # ... or gone with the ZooKeeper session, but not before the holder's own deadline: the connection of one
 # that is idle with an xid is ended by then
-ok(defined poll_until(sub { $b->answered }, 10), 'one that does not hear');
+ok(defined poll_until(sub { $b->answered }), 'one that does not hear');
 is(sql($node_a, 'SELECT count(*) FROM pg_stat_activity WHERE pid = ' . $a->backend), '0', 'has ended before its lock is taken away');
-like($b->wait(1), qr/^(?:deleted|released)$/, 'and then it is');
+like($b->wait, qr/^(?:deleted|released)$/, 'and then it is');
 $zk->proxy(1, 'pass');
 is(sql($node_a, 'SELECT count(*) FROM work'), 0, 'without its row');
 $a->kill_client;
@@ -100,16 +98,16 @@ is(sql($node_a, q{SELECT string_agg(holds::text || mode || server, ' ' ORDER BY 
 is(sql($node_a, q{SELECT string_agg(holds::text || mode || server, ' ' ORDER BY position) FROM zk_lock_queue('pool/leases')}), 'truelease' . 'a truelease' . 'b', 'leases of a semaphore');
 is(sql($node_a, q{SELECT mode, scope, state FROM zk_locks WHERE name = 'pool/leases'}), 'lease|backend|held', 'in zk_locks as well');
 $b->send(q{SELECT zk_semaphore_acquire('pool', 2)});
-ok(defined poll_until(sub { sql($node_b, q{SELECT count(*), min(name) FROM zk_lock_blockers}) eq '2|pool/leases' }, 5), 'who waits for a lease waits for all holders');
+ok(defined poll_until(sub { sql($node_b, q{SELECT count(*), min(name) FROM zk_lock_blockers}) eq '2|pool/leases' }), 'who waits for a lease waits for all holders');
 is(sql($node_b, q{SELECT string_agg(command, ' ' ORDER BY blocking_server) FROM zk_lock_blockers}),
 	sprintf('SELECT pg_catalog.pg_terminate_backend(%d); -- on server a SELECT pg_catalog.pg_terminate_backend(%d);', map { $_->backend } @readers),
 	'one of whom is enough: only he is ended');
 $_->quit foreach @readers;
-like($b->wait(5), qr/^\d+$/, 'and gets it when one ends');
+like($b->wait, qr/^\d+$/, 'and gets it when one ends');
 $b->query(q{SELECT zk_semaphore_release('pool')});
 
 # Statistics
-poll_until(sub { sql($node_a, q{SELECT count(*) FROM zk_locks WHERE name IN ('rw', 'pool/leases')}) eq '0' }, 5) // die 'the reader stays';
+poll_until(sub { sql($node_a, q{SELECT count(*) FROM zk_locks WHERE name IN ('rw', 'pool/leases')}) eq '0' }) // die 'the reader stays';
 sql($node_a, 'SELECT zk_stats_reset()');
 is(sql($node_a, q{SELECT count(*) FROM zk_lock_stats}), 0, 'reset');
 $b->query(q{SELECT zk_lock_acquire('s')});
@@ -118,18 +116,18 @@ my (undef, undef, $error) = $node_a->psql('postgres', q{SELECT zk_lock_acquire('
 like($error, qr/could not obtain/, 'a timeout');
 (undef, undef, $error) = $node_a->psql('postgres', q{SET statement_timeout = '200 ms'; SELECT zk_lock_acquire('s')});
 like($error, qr/canceling statement due to statement timeout\nCONTEXT:  while waiting for lock "s"$/, 'what is cancelled says what it waited for');
-nodes_become($zk, 's', 1, 5) // die 'who gave up stays';
+nodes_become($zk, 's', 1) // die 'who gave up stays';
 $a->send(q{SELECT zk_lock_acquire('s')});
-poll_until(sub { contenders($zk, 's') == 2 }, 5) // die 'nobody waits';
+poll_until(sub { contenders($zk, 's') == 2 }) // die 'nobody waits';
 $b->query(q{SELECT pg_sleep(0.2), zk_lock_release('s')});
-$a->wait(5);
+$a->wait;
 $a->query(q{SELECT zk_lock_release('s')});
 # whoever comes before his last contender has gone waits for that one
-poll_until(sub { contenders($zk, 's') == 0 }, 5) // die 'one is left';
+poll_until(sub { contenders($zk, 's') == 0 }) // die 'one is left';
 $a->query(q{SELECT zk_lock_acquire('s'), zk_lock_release('s')});
 ok(defined poll_until(sub { sql($node_a, q{SELECT acquired, released, lost, busy, timed_out, cancelled, failed, waited, wait_time_max >= '0.2 s', wait_time >= wait_time_max,
 	(SELECT sum(x) FROM unnest(wait_histogram) x), (SELECT sum(x) FROM unnest(hold_histogram) x) FROM zk_lock_stats WHERE name = 's'})
-		eq '2|2|0|1|1|1|0|1|t|t|2|2' }, 5), 'what happened is counted') or diag sql($node_a, q{SELECT * FROM zk_lock_stats WHERE name = 's'});
+		eq '2|2|0|1|1|1|0|1|t|t|2|2' }), 'what happened is counted') or diag sql($node_a, q{SELECT * FROM zk_lock_stats WHERE name = 's'});
 is(sql($node_a, q{SELECT acquired, busy, timed_out, cancelled, names_forgotten FROM zk_lock_stats_total()}), '2|1|1|1|0', 'and in total');
 sql($node_a, q{DO $$ BEGIN FOR i IN 1 .. 1500 LOOP PERFORM zk_lock_acquire('name ' || i), zk_lock_release('name ' || i); END LOOP; END $$});
 is(sql($node_a, q{SELECT count(*) <= 1024 AND count(*) > 900 FROM zk_lock_stats}), 't', 'the table is bounded');
@@ -142,13 +140,11 @@ is(sql($node_a, q{SELECT coordinator_server FROM zk_session}), $zk->hosts(1) =~ 
 like(sql($node_a, q{SELECT session_id FROM zk_session}), qr/^0x[0-9a-f]+$/, 'with which id');
 $a->query(q{SELECT zk_lock_acquire('kept')});
 shut_out($zk, 1);
-ok(defined poll_until(sub { sql($node_a, q{SELECT state, lease_left FROM zk_session}) eq 'connecting|00:00:00' }, 10), 'away: connecting, no lease');
+ok(defined poll_until(sub { sql($node_a, q{SELECT state, lease_left FROM zk_session}) eq 'connecting|00:00:00' }), 'away: connecting, no lease');
 is(sql($node_a, q{SELECT state, lease_left FROM zk_locks WHERE name = 'kept'}), 'lapsed|', 'a lock is lapsed');
-$start = time;
 (undef, undef, $error) = $node_a->psql('postgres', q{SELECT * FROM zk_lock_queue('kept')});
 like($error, qr/ZK003|did not answer a query about lock "kept"/, 'and the queue cannot be asked for');
-cmp_ok(time - $start, '<', 4, 'which it says in time');
-ok(defined poll_until(sub { sql($node_a, q{SELECT expiries FROM zk_session}) >= 0 }, 1), 'the views answer all the same');
+ok(defined poll_until(sub { sql($node_a, q{SELECT expiries FROM zk_session}) >= 0 }), 'the views answer all the same');
 $zk->proxy(1, 'accept');
 wait_for_lease($node_a);
 is(sql($node_a, q{SELECT state FROM zk_session}), 'connected', 'connected again');

@@ -48,7 +48,7 @@ my $requests = sql($node, 'SELECT requests FROM zk_session') - $before;
 cmp_ok($requests, '<', 3 * 2000, 'fewer requests than three for each cycle: some travelled together');
 note "$requests requests for 2000 cycles";
 is(count_tokens('NOT rises'), 0, 'the tokens of each lock rise');
-is(nodes_left($zk, 3), 0, 'no node is left');
+is(nodes_left($zk, $PostgreSQL::Test::Utils::timeout_default), 0, 'no node is left');
 
 # One backend in a loop: its deletion waits for its next creation, and the last one goes alone
 sql($node, 'TRUNCATE tokens');
@@ -66,7 +66,7 @@ END
 cmp_ok(sql($node, 'SELECT requests FROM zk_session') - $before, '<', (on_etcd() ? 2 : 3) * 500,
 	'one backend in a loop: deletions travelled with creations');
 is(count_tokens('rises'), 499, 'each token is above the one before');
-is(nodes_left($zk, 3), 0, 'no node is left');
+is(nodes_left($zk, $PostgreSQL::Test::Utils::timeout_default), 0, 'no node is left');
 
 # Directories that vanish meanwhile, as the reaper takes them: the batch fails for all, and
 # all get their locks. (On etcd there are none.)
@@ -77,7 +77,7 @@ foreach my $round (on_etcd() ? () : 1 .. 5)
 	like(pgbench($own, 5), qr/actually processed: 200\/200/, "round $round: directories that are missing");
 }
 is(count_tokens('NOT rises'), 0, 'the tokens of each lock rise all the same');
-is(nodes_left($zk, 3), 0, 'no node is left');
+is(nodes_left($zk, $PostgreSQL::Test::Utils::timeout_default), 0, 'no node is left');
 
 # A few locks for all: batches with several requests for one directory are not made
 my $few = <<'END';
@@ -104,12 +104,12 @@ my @breaks = ('lose_reply', 'cut', on_etcd() ? () : 'swallow_reply 14');
 until (waitpid($pid, POSIX::WNOHANG()) == $pid)
 {
 	$zk->proxy(1, split / /, $breaks[ $cuts++ % @breaks ]);
-	poll_until(sub { 0 }, 0.3);
+	Time::HiRes::sleep(0.3);
 }
 is($?, 0, "connections lost $cuts times: every request got its lock");
 is(count_tokens('NOT rises'), 0, 'the tokens of each lock rise');
-is(nodes_left($zk, 3), 0, 'no node is left');
-poll_until(sub { sql($node, 'SELECT count(*) FROM zk_locks') eq '0' }, 3);
+is(nodes_left($zk, $PostgreSQL::Test::Utils::timeout_default), 0, 'no node is left');
+poll_until(sub { sql($node, 'SELECT count(*) FROM zk_locks') eq '0' });
 is(sql($node, 'SELECT count(*) FROM zk_locks'), 0, 'nor an entry');
 
 $node->stop;

@@ -26,7 +26,7 @@ $holder->query(q{SELECT zk_tick_reset('mail/daily', '2020-01-01')});
 $holder->query(q{SELECT zk_lock_acquire('billing/nightly')});
 $idle->query(q{SELECT zk_lock_acquire('forgotten')});
 $waiter->send(q{SELECT zk_lock_acquire('billing/nightly')});
-poll_until(sub { contenders($zk, 'billing/nightly') == 2 }, 10) // die 'nobody waits';
+poll_until(sub { contenders($zk, 'billing/nightly') == 2 }) // die 'nobody waits';
 
 # A job that has B as its target.
 link_ledger($node_a, $node_b);

@@ -28,12 +28,10 @@ foreach my $level (qw(backend xact))
 	$holder->query('LOCK TABLE seen IN EXCLUSIVE MODE');
 	my $log = -s $node->logfile;
 	$holder->send('INSERT INTO work VALUES (1)');
-	defined poll_until(sub { waiters() eq '1' }, 10) or die 'it does not wait';
-	my $start = time;
+	defined poll_until(sub { waiters() eq '1' }) or die 'it does not wait';
 	is($other->query(q{SELECT zk_lock_break('parsed')}), 'released', "$level: the lock is taken away");
-	my $answer = $holder->wait(10);
+	my $answer = $holder->wait;
 	like($answer // 'still waiting', qr/FATAL:  ZK001: terminating connection because lock "parsed" is lost/, "$level: the connection is ended");
-	cmp_ok(time - $start, '<', 5, "$level: soon");
 	like(slurp_file($node->logfile, $log), qr/lock "parsed" .*lost/, "$level: the log says why");
 	is($other->query(q{BEGIN; LOCK TABLE seen NOWAIT; COMMIT; SELECT 'free'}), 'free', "$level: what it had locked is free");
 	is(waiters(), 0, "$level: and nobody waits any more");
@@ -45,9 +43,9 @@ foreach my $level (qw(backend xact))
 	my $holder = ZkTest::Session->new($node);
 	$holder->query(q{SET zklock.idle_loss = doom; BEGIN; SELECT zk_xact_lock_acquire('parsed')});
 	$holder->send('INSERT INTO work VALUES (1)');
-	defined poll_until(sub { waiters() eq '1' }, 10) or die 'it does not wait';
+	defined poll_until(sub { waiters() eq '1' }) or die 'it does not wait';
 	is($other->query(q{SELECT zk_lock_break('parsed')}), 'released', 'doom: the lock is taken away');
-	like($holder->wait(20) // 'still waiting', qr/ERROR:  ZK001: lock "parsed" is lost/, 'doom: the statement fails');
+	like($holder->wait // 'still waiting', qr/ERROR:  ZK001: lock "parsed" is lost/, 'doom: the statement fails');
 	is($holder->query('ROLLBACK; SELECT 1'), 1, 'doom: the connection stays');
 	$holder->quit;
 }

@@ -24,7 +24,7 @@ sub at_once
 	$_->send("SELECT $call") foreach @crowd[ 0 .. $n - 1 ];
 	foreach my $session (@crowd[ 0 .. $n - 1 ])
 	{
-		my $answer = $session->wait(20) // 'no answer';
+		my $answer = $session->wait // 'no answer';
 		if ($answer =~ /^\d+$/) { $got++ }
 		elsif ($answer eq '') { $null++ }
 		else { push @errors, $answer }
@@ -38,8 +38,8 @@ sub all_release
 {
 	my ($semaphore) = @_;
 	$_->send('SELECT zk_lock_release_all()') foreach @crowd;
-	$_->wait(10) foreach @crowd;
-	defined poll_until(sub { leases($semaphore) == 0 }, 10) or die 'leases are left';
+	$_->wait foreach @crowd;
+	defined poll_until(sub { leases($semaphore) == 0 }) or die 'leases are left';
 	return;
 }
 
@@ -57,7 +57,7 @@ foreach my $delay (0, 5)
 		is($got + (grep { /ERROR:  ZK003: / } @errors), $n, 'everybody gets one, or hears that there was no answer in time');
 		cmp_ok($got, '>=', $n / 2, 'which is rare');
 		note sprintf '%.0f ms', 1000 * (time - $start);
-		ok(defined poll_until(sub { leases($semaphore) == $got }, 10), 'and each has his node');
+		ok(defined poll_until(sub { leases($semaphore) == $got }), 'and each has his node');
 		all_release($semaphore);
 	}
 }
@@ -75,7 +75,7 @@ foreach my $leases (1, 7)
 		is($null, $call eq 'try' ? 30 - $leases : 0, 'NULL for the others if it was a try');
 		is(scalar(grep { !/55P03: semaphore "\Q$semaphore\E" is taken/ } @errors), 0, 'and no other trouble') or diag $errors[0];
 		is(scalar @errors, $call eq 'try' ? 0 : 30 - $leases, 'else an error that says so');
-		defined poll_until(sub { leases($semaphore) == $leases }, 10) or die 'nodes are left of those who got none';
+		defined poll_until(sub { leases($semaphore) == $leases }) or die 'nodes are left of those who got none';
 		all_release($semaphore);
 	}
 }
@@ -87,21 +87,22 @@ $zk->proxy(1, 'delay', 0);
 	my ($holder, $waiter, $second, @others) = @crowd;
 	$holder->query(q{SELECT zk_semaphore_acquire('turn', 1)});
 	$waiter->send(q{SELECT zk_semaphore_acquire('turn', 1)});
-	defined poll_until(sub { leases('turn') == 2 }, 10) or die 'nobody waits';
+	defined poll_until(sub { leases('turn') == 2 }) or die 'nobody waits';
 	$second->send(q{SELECT zk_semaphore_acquire('turn', 1)});
-	defined poll_until(sub { $zk->ls(lock_directory('turn/locks')) == 2 }, 10) or die 'nobody queues';
-	my $start = time;
+	defined poll_until(sub { $zk->ls(lock_directory('turn/locks')) == 2 }) or die 'nobody queues';
 	is($others[0]->query(q{SELECT zk_semaphore_try_acquire('turn', 1)}), '', 'a try beside a waiter: taken');
-	cmp_ok(time - $start, '<', 0.3, 'which it says at once');
+	my $try = sub { my $start = time; $others[0]->query(q{SELECT zk_semaphore_try_acquire('turn', 1)}); return time - $start; };
+	ok(ever_faster_than(0.3, $try),
+		'without waiting for its own time limit');
 	# twice as many leases, for those who say so: the waiter's node takes one of them
 	like($others[0]->query(q{SELECT zk_semaphore_try_acquire('turn', 3)}), qr/WARNING.*different numbers of leases.*\n\d+$/s, 'one that counts more of them gets one');
 	$others[0]->query(q{SELECT zk_semaphore_release('turn')});
 	$_->send(q{DO $$ BEGIN FOR i IN 1..100 LOOP PERFORM zk_semaphore_try_acquire('turn', 1); END LOOP; END $$}) foreach @others[ 0 .. 5 ];
 	$holder->query(q{SELECT zk_semaphore_release('turn')});
-	like($waiter->wait(10), qr/^\d+$/, 'a_waiter_for_a_lease_is_not_overtaken_by_tries');
-	$_->wait(30) foreach @others[ 0 .. 5 ];
+	like($waiter->wait, qr/^\d+$/, 'a_waiter_for_a_lease_is_not_overtaken_by_tries');
+	$_->wait foreach @others[ 0 .. 5 ];
 	$waiter->query(q{SELECT zk_semaphore_release('turn')});
-	like($second->wait(10), qr/^\d+$/, 'nor the one behind him');
+	like($second->wait, qr/^\d+$/, 'nor the one behind him');
 	all_release('turn');
 }
 
@@ -167,7 +168,7 @@ END
 		push @foreign, ZkTest::Session->new($node{b});
 	}
 	$_->kill_client foreach @foreign;
-	is(join("\n", grep { $_ ne '' } map { $_->wait(40) // 'no answer' } @own), '', 'no errors');
+	is(join("\n", grep { $_ ne '' } map { $_->wait // 'no answer' } @own), '', 'no errors');
 	my $most = $node{a}->safe_psql('postgres', 'SELECT max(n) FROM most');
 	cmp_ok($most, '<=', 3, 'never_more_leases_than_there_are_with_tries_beside_waits');
 	cmp_ok($most, '>=', 2, 'and several at a time');
@@ -187,8 +188,8 @@ foreach my $mode (qw(exclusive write))
 		my ($got, $null, @errors) = at_once(30, "zk_lock_try_acquire('$lock', '$mode')");
 		is("$got $null @errors", '1 29 ', "$mode: of thirty who try a free lock one gets it");
 		$_->send('SELECT zk_lock_release_all()') foreach @crowd[ 0 .. 29 ];
-		$_->wait(10) foreach @crowd[ 0 .. 29 ];
-		defined poll_until(sub { !$zk->ls(lock_directory($lock)) }, 5) or die 'nodes are left';
+		$_->wait foreach @crowd[ 0 .. 29 ];
+		defined poll_until(sub { !$zk->ls(lock_directory($lock)) }) or die 'nodes are left';
 	}
 }
 is(join(' ', at_once(30, q{zk_lock_try_acquire('tried/read', 'read')})), '30 0', 'read: all do');

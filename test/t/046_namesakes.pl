@@ -26,7 +26,7 @@ foreach (1 .. 3)
 }
 my $old = () = $zk->ls(ROOT . '/.zklock');
 cmp_ok($old, '>=', 3, 'restarted after a crash: the member of before is still there');
-ok(defined poll_until(sub { scalar(() = $zk->ls(ROOT . '/.zklock')) == 2 }, 40), 'and then it is not');
+ok(defined poll_until(sub { scalar(() = $zk->ls(ROOT . '/.zklock')) == 2 }), 'and then it is not');
 # as long as it takes to find a namesake
 ok(!defined poll_until(sub { namesake($node) ne '' }, 12), 'which was nobody else');
 is(warnings_of($node), 0, 'and no reason to warn');
@@ -41,20 +41,20 @@ is(sql($standby, 'SELECT server_name FROM zk_session'), 'a', 'a standby has the 
 foreach my $pair ([ $standby, $node ], [ $node, $standby ])
 {
 	my ($one, $two) = @$pair;
-	ok(defined poll_until(sub { namesake($one) eq session($two) }, 40), $one->name . ' knows the session of ' . $two->name) or diag namesake($one);
+	ok(defined poll_until(sub { namesake($one) eq session($two) }), $one->name . ' knows the session of ' . $two->name) or diag namesake($one);
 }
 is(namesake($other), '', 'a server with a name of its own has no namesake');
 # a new worker goes on with the session, and what is said is said
 kill 'TERM', worker_of($node);
 wait_for_lease($node);
-ok(defined poll_until(sub { namesake($node) eq session($standby) }, 40), 'a new worker knows it too');
+ok(defined poll_until(sub { namesake($node) eq session($standby) }), 'a new worker knows it too');
 is(warnings_of($_), 1, $_->name . ' warns once') foreach $node, $standby;
 
 # Renamed
 $standby->append_conf('postgresql.conf', q{zklock.server_name = 'c'});
 $standby->restart;
 wait_for_lease($standby);
-ok(defined poll_until(sub { namesake($node) eq '' }, 40), 'the other one has a name of its own: that is over');
+ok(defined poll_until(sub { namesake($node) eq '' }), 'the other one has a name of its own: that is over');
 is(namesake($standby), '', 'for both');
 
 $_->stop foreach $standby, $node, $other;

@@ -19,7 +19,7 @@ sub turn
 {
 	my ($lock, $mode, $holder, $call) = @_;
 	$crowd[$_]->send(defined $holder && $_ == $holder ? $call : "SELECT zk_lock_try_acquire('$lock', '$mode')") foreach 0 .. $#crowd;
-	my @answers = map { $_->wait(20) // 'no answer' } @crowd;
+	my @answers = map { $_->wait // 'no answer' } @crowd;
 	# "t|" is what the holder hears of his release
 	my @strange = grep { !/^(?:t\|)?\d*$/ } @answers;
 	die "round of $lock: @strange" if @strange;
@@ -57,7 +57,7 @@ foreach my $mode (qw(exclusive write))
 		$_->query('SELECT zk_lock_release_all()') foreach @crowd;
 	}
 }
-ok(defined poll_until(sub { nodes_left($zk) == 0 }, 10), 'no node is left');
+ok(defined poll_until(sub { nodes_left($zk) == 0 }), 'no node is left');
 $_->quit foreach @crowd;
 $node->stop;
 done_testing();

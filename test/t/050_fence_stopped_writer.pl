@@ -155,7 +155,7 @@ sub trial
 
 	sleep rand 1.5 * $duration{$way};
 	kill 'STOP', $pid;
-	poll_until(sub { process_state($pid) eq 'T' }, 10) // die 'A does not stop';
+	poll_until(sub { process_state($pid) eq 'T' }) // die 'A does not stop';
 	if ($a->answered)
 	{
 		kill 'CONT', $pid;
@@ -176,7 +176,7 @@ sub trial
 	my ($b) = start($way eq 'rows' ? 'rows' : 'presented', $level, $number, 'B', $m);
 	$waited = waits_for($b, $pid, $way eq 'dblink' ? $remote : ());
 	kill 'CONT', $pid;
-	my $a_answer = $a->wait(20) // die 'A does not end';
+	my $a_answer = $a->wait // die 'A does not end';
 	if ($way eq 'dblink' && $a_answer =~ /ERROR/)
 	{
 		# acknowledge, then drop the connection and with it what it left open
@@ -186,7 +186,7 @@ sub trial
 	}
 	while (1)
 	{
-		$b_answer = $b->wait(20) // die 'B does not end';
+		$b_answer = $b->wait // die 'B does not end';
 		last unless $b_answer =~ /\b40001\b/ && $retries++ < 5;
 		start($way eq 'rows' ? 'rows' : 'presented', $level, $number, 'B', $m);
 	}

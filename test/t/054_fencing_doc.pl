@@ -180,7 +180,7 @@ ALTER TABLE inbox ENABLE ALWAYS TRIGGER guard;
 END
 $offset = -s $accounts->logfile;
 $publisher->safe_psql('postgres', q{SELECT pg_drop_replication_slot('s') FROM pg_replication_slots WHERE NOT active})
-  if defined poll_until(sub { $publisher->safe_psql('postgres', 'SELECT count(*) FROM pg_replication_slots WHERE active') eq '0' }, 20);
+  if defined poll_until(sub { $publisher->safe_psql('postgres', 'SELECT count(*) FROM pg_replication_slots WHERE active') eq '0' });
 $accounts->safe_psql('postgres', "CREATE SUBSCRIPTION s CONNECTION '$connection' PUBLICATION p WITH (copy_data = false)");
 $publisher->safe_psql('postgres', q{INSERT INTO inbox VALUES ('no column', 8)});
 ok($accounts->wait_for_log(qr/no fencing token for "billing\/nightly"/, $offset), 'without a column nothing is applied');

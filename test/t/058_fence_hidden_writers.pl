@@ -43,7 +43,7 @@ sub waits
 {
 	my ($session) = @_;
 	return defined poll_until(
-		sub { $session->answered || $observer->query('SELECT cardinality(pg_blocking_pids(' . $session->backend . ')) > 0') eq 't' }, 10);
+		sub { $session->answered || $observer->query('SELECT cardinality(pg_blocking_pids(' . $session->backend . ')) > 0') eq 't' });
 }
 
 my %hidden = (
@@ -63,7 +63,7 @@ foreach my $what (sort keys %hidden)
 	$newer->send($statement);
 	ok(waits($newer), "$what: waits for the older one");
 	$older->query('COMMIT');
-	like($newer->wait(10) // '', qr/ERROR:  40001/, "$what: 40001");
+	like($newer->wait // '', qr/ERROR:  40001/, "$what: 40001");
 	is(numbers($table), $table eq 'plain' ? '1 2' : '1', "$what: no number twice");
 }
 
@@ -85,7 +85,7 @@ foreach my $from (q{ledger WHERE r = R}, undef)
 	ok(waits($newer), 'the statement has its snapshot');
 	$older->query('COMMIT');
 	$observer->query('SELECT pg_advisory_unlock(58)');
-	my $answer = $newer->wait(10) // '';
+	my $answer = $newer->wait // '';
 	if (defined $from) { like($answer, qr/ERROR:  40001/, 'a_number_read_by_the_statement_around: 40001'); }
 	else { is($answer, 7, 'where that one reads no table it passes'); }
 	$newer->query('SELECT pg_advisory_unlock_all()');
@@ -102,7 +102,7 @@ foreach my $how ("SELECT zk_fence_check(R, NEW)", 'DO $$ BEGIN PERFORM zk_fence_
 	$newer->send($statement);
 	ok(waits($newer), "$how: waits");
 	$older->query('COMMIT');
-	my $answer = $newer->wait(10);
+	my $answer = $newer->wait;
 	if ($how =~ /\(SELECT/) { like($answer, qr/ERROR:  40001/, "$how: with a query in it that is not known to read nothing"); }
 	else { unlike($answer, qr/ERROR/, "$how: in a statement of its own"); }
 	$newer->query('ROLLBACK');
@@ -126,7 +126,7 @@ $admin->query("BEGIN; SELECT FROM zk_fence WHERE resource = '$resource' FOR SHAR
 $newer->send("SELECT zk_fence_check('$resource', $newer_token)");
 waits($newer);
 $admin->query('COMMIT');
-like($newer->wait(10) // '', qr/ERROR:  40001/, 'behind FOR SHARE: 40001');
+like($newer->wait // '', qr/ERROR:  40001/, 'behind FOR SHARE: 40001');
 $newer->query('ROLLBACK');
 
 # So do two at once, whom the row names together, also when both have ended.
@@ -204,7 +204,7 @@ $older->query("BEGIN; SELECT zk_fence_check('$resource', $older_token); INSERT I
 $newer->send("INSERT INTO plain SELECT '$resource', max(i) + 1, 'newer' FROM plain WHERE r = '$resource'");
 ok(waits($newer), 'an AFTER trigger waits for the older one');
 $older->query('COMMIT');
-like($newer->wait(10) // '', qr/ERROR:  40001/, 'a_check_in_an_after_trigger: 40001');
+like($newer->wait // '', qr/ERROR:  40001/, 'a_check_in_an_after_trigger: 40001');
 is(numbers('plain'), '1 2', 'no number twice');
 
 # After a reset nothing is presented, and no number is a token.

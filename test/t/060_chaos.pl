@@ -316,7 +316,7 @@ foreach my $server (@servers)
 	$server->poll_query_until('postgres', 'SELECT true');
 	wait_for_lease($server);
 }
-my $clean = poll_until(sub { !grep { contenders($zk, $_) } @locks, @extra, @jobs }, 2);
+my $clean = poll_until(sub { !grep { contenders($zk, $_) } @locks, @extra, @jobs });
 ok(defined $clean, 'no node is left') or diag join "\n", map { my $l = $_; map { "$l/$_" } contenders($zk, $l) } @locks, @extra, @jobs;
 my $last_tick = $servers[1]->safe_psql('postgres', q{SELECT extract(epoch FROM zk_tick_last('chaos/retry'))::bigint});
 is(join(' ', grep { !$claimed{'chaos/retry'}{$_} } $first_tick .. $last_tick), '', 'no tick is over that nobody was given');

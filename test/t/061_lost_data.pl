@@ -1,6 +1,8 @@
 # A coordinator that lost its data, or has older ones: emptied, restored from a backup that
 # has the ZooKeeper session in it, restarted node by node. One node and three, under load,
 # and nobody touches PostgreSQL: locks are served again within twice the timeout.
+#
+# This file runs alone: it checks that limit.
 
 use strict;
 use warnings;
@@ -45,7 +47,7 @@ foreach my $nodes (1, 3)
 	wait_for_lease($node);
 	is($node->safe_psql('postgres', q{SELECT count(*) FROM zk_locks WHERE state = 'held'}) >= 2, 1, "$what, restarted: idle locks are kept");
 	is($holder->query(q{SELECT zk_lock_release('given back'), zk_lock_acquire('after') IS NOT NULL}), 't|t', "$what: a lock is given back, and one taken");
-	ok(defined poll_until(sub { contenders($zk, 'given back') == 0 }, 5), "$what: and gone");
+	ok(defined poll_until(sub { contenders($zk, 'given back') == 0 }), "$what: and gone");
 
 	my $offset = -s $node->logfile;
 	$zk->kill_all;

@@ -1,6 +1,8 @@
 # What a connection needs to begin with is refused every time: the packet that sets all
 # watches again is larger than the server takes. Handshakes pass, and keep the ZooKeeper
 # session alive; nothing else does. And: a watch that went off and was not told.
+#
+# This file runs alone: it checks limits that are multiples of the session timeout.
 
 use strict;
 use warnings;
@@ -18,7 +20,7 @@ my $timeout = 4;
 	my $node = zk_server('a', $zk, conf => "zklock.session_timeout = ${timeout}s");
 	my $holder = ZkTest::Session->new($node);
 	$holder->query(q{SELECT count(zk_lock_acquire('a lock with a long name, number ' || i)) FROM generate_series(1, 100) i});
-	ok(defined poll_until(sub { $zk->four_letter_word(1, 'wchs') =~ /Total watches:(\d+)/ && $1 >= 100 }, 10), 'a hundred watches');
+	ok(defined poll_until(sub { $zk->four_letter_word(1, 'wchs') =~ /Total watches:(\d+)/ && $1 >= 100 }), 'a hundred watches');
 	my $session = $node->safe_psql('postgres', 'SELECT session_id FROM zk_session');
 	my $offset = -s $node->logfile;
 	my $start = time;
@@ -37,7 +39,7 @@ my $timeout = 4;
 	$watches->query(q{SELECT zk_lock_acquire('untold')});
 	# the watch is there when the node has been looked at
 	my $path = lock_directory('untold') . '/' . (contenders($zk, 'untold'))[0];
-	ok(defined poll_until(sub { $zk->four_letter_word(1, 'wchp') =~ /\Q$path\E\n/ }, 5), 'a holder is watched');
+	ok(defined poll_until(sub { $zk->four_letter_word(1, 'wchp') =~ /\Q$path\E\n/ }), 'a holder is watched');
 	$zk->proxy(1, 'drop_events');
 	ok($zk->delete($path), 'its node is deleted, and it is not told');
 	my $took = poll_until(sub { $watches->query(q{SELECT zk_lock_is_held('untold')}) eq 'f' }, 25);
@@ -57,7 +59,7 @@ my $timeout = 4;
 	my $waiter = ZkTest::Session->new($other);
 	$holder->query(q{SELECT zk_lock_acquire('mute')});
 	$waiter->send(q{SELECT zk_lock_acquire('mute')});
-	poll_until(sub { contenders($zk, 'mute') == 2 }, 10) // die;
+	poll_until(sub { contenders($zk, 'mute') == 2 }) // die;
 	my $offset = -s $node->logfile;
 	$zk->proxy(1, 'only_handshakes');
 	my $took = poll_until(sub { $waiter->answered }, 6 * $timeout);
@@ -74,7 +76,7 @@ my $timeout = 4;
 	($holder, $waiter) = map { ZkTest::Session->new($_) } $node, $other;
 	$holder->query(q{SELECT zk_lock_acquire('refused')});
 	$waiter->send(q{SELECT zk_lock_acquire('refused')});
-	poll_until(sub { contenders($zk, 'refused') == 2 }, 10) // die;
+	poll_until(sub { contenders($zk, 'refused') == 2 }) // die;
 	$zk->zkcli_sh('setAcl', ROOT . '/.zklock/' . members($zk, 'b'), 'digest:somebody:aGFzaA==:cdrwa');
 	$took = poll_until(sub { $waiter->answered }, 6 * $timeout);
 	ok(defined $took, 'refused_heartbeats_do_not_keep_a_lock_for_ever') or diag log_since($node, $offset);

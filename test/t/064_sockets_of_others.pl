@@ -33,17 +33,17 @@ my $peer = $node->safe_psql('postgres', 'SELECT coordinator_server FROM zk_sessi
 is($peer, "127.0.0.1:$front", 'the server that is shown is ours');
 
 $zk->proxy(1, 'freeze');
-ok(defined poll_until(sub { PostgreSQL::Test::Utils::slurp_file($node->logfile, $offset) =~ /trying the next server/ }, 10),
+ok(defined poll_until(sub { PostgreSQL::Test::Utils::slurp_file($node->logfile, $offset) =~ /trying the next server/ }),
 	'a black hole: the worker cuts its connection');
 ok(accepts(), 'a_black_hole_does_not_cut_the_listener_of_another_library');
 $zk->proxy(1, 'pass');
 wait_for_lease($node);
-ok(defined poll_until(sub { connections() == $all }, 10), 'a_black_hole_does_not_cut_the_connection_of_another_library') or diag connections();
+ok(defined poll_until(sub { connections() == $all }), 'a_black_hole_does_not_cut_the_connection_of_another_library') or diag connections();
 
 # A session that is ended by us, and a handle that is replaced, cut theirs no more.
 $node->safe_psql('postgres', q{SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'zklock worker'});
 wait_for_lease($node);
 ok(accepts(), 'nor does a restart of the worker');
-ok(defined poll_until(sub { connections() == $all }, 10), 'neither of them');
+ok(defined poll_until(sub { connections() == $all }), 'neither of them');
 $node->stop;
 done_testing();

@@ -24,7 +24,7 @@ sub restart_worker
 {
 	my $old = worker_of($node);
 	$node->safe_psql('postgres', "SELECT pg_terminate_backend($old)");
-	poll_until(sub { my $pid = worker_of($node); $pid ne '' && $pid ne $old }, 20) // die 'no other worker';
+	poll_until(sub { my $pid = worker_of($node); $pid ne '' && $pid ne $old }) // die 'no other worker';
 	wait_for_lease($node);
 	return;
 }
@@ -42,7 +42,7 @@ sub lose_create
 			$session->query($release // "SELECT zk_lock_release('$name')");
 			($uuid) = slurp_file($node->logfile, $offset) =~ /orphaned node of request (\S+), lock "\Q$name\E"/;
 			return defined $uuid;
-		}, 20) // die 'no create was lost';
+		}) // die 'no create was lost';
 	$zk->proxy(1, 'pass');
 	return $uuid;
 }
@@ -53,7 +53,7 @@ sub lose_create
 	restart_worker();
 	is($node->safe_psql('postgres', 'SELECT session_id FROM zk_session'), $zookeeper_session, 'another worker, the same ZooKeeper session');
 	my $late = $zk->hold(lock_directory('late') . "/_c_$uuid-lock-", 'late');
-	ok(defined poll_until(sub { contenders($zk, 'late') == 0 }, 5), 'a_late_create_is_deleted_after_a_restart_of_the_worker');
+	ok(defined poll_until(sub { contenders($zk, 'late') == 0 }), 'a_late_create_is_deleted_after_a_restart_of_the_worker');
 	like($session->query(q{SELECT zk_lock_try_acquire('late')}), qr/^\d+$/, 'the lock is free');
 	$late->release;
 	$session->query(q{SELECT zk_lock_release('late')});
@@ -62,7 +62,7 @@ sub lose_create
 {
 	my $uuid = lose_create('pool/leases', q{SELECT zk_semaphore_try_acquire('pool', 1)}, q{SELECT zk_semaphore_release('pool')});
 	my $late = $zk->hold(lock_directory('pool/leases') . "/_c_$uuid-lease-", 'late');
-	ok(defined poll_until(sub { !$zk->ls(lock_directory('pool/leases')) }, 5), 'a_late_lease_of_a_semaphore_is_deleted');
+	ok(defined poll_until(sub { !$zk->ls(lock_directory('pool/leases')) }), 'a_late_lease_of_a_semaphore_is_deleted');
 	like($session->query(q{SELECT zk_semaphore_try_acquire('pool', 1)}), qr/^\d+$/, 'the lease is free');
 	$late->release;
 	$session->query(q{SELECT zk_semaphore_release('pool')});
@@ -89,13 +89,13 @@ END
 	$zk->proxy(1, 'cut');
 	$zk->proxy(1, 'pass');
 	my @lost;
-	ok(defined poll_until(sub { @lost = slurp_file($node->logfile, $offset) =~ /orphaned node of request (\S+), lock "many \d+"/g; @lost > 256 }, 20),
+	ok(defined poll_until(sub { @lost = slurp_file($node->logfile, $offset) =~ /orphaned node of request (\S+), lock "many \d+"/g; @lost > 256 }),
 		'more than 256 creates are lost at once') or diag scalar @lost;
 	# what was given up before the worker looked has never been sent
 	$first = 'many ' . min(slurp_file($node->logfile, $offset) =~ /orphaned node of request \S+, lock "many (\d+)"/g);
 	my ($uuid) = slurp_file($node->logfile, $offset) =~ /orphaned node of request (\S+), lock "$first"/;
 	my $late = $zk->hold(lock_directory($first) . "/_c_$uuid-lock-", 'late');
-	ok(defined poll_until(sub { contenders($zk, $first) == 0 }, 5), 'the first of hundreds is deleted when it comes late');
+	ok(defined poll_until(sub { contenders($zk, $first) == 0 }), 'the first of hundreds is deleted when it comes late');
 	$late->release;
 	$session->query(q{SELECT zk_lock_release_all()});
 }
@@ -105,7 +105,7 @@ END
 	wait_for_lease($node);
 	# those that the foreign client made are no containers, and stay
 	$zk->delete(lock_directory($_)) foreach 'late', $first, 'pool/leases', 'pool';
-	poll_until(sub { !grep { !/zklock$|\.zklock/ } $zk->lsr(ROOT) }, 20) // die join ' ', $zk->lsr(ROOT);
+	poll_until(sub { !grep { !/zklock$|\.zklock/ } $zk->lsr(ROOT) }) // die join ' ', $zk->lsr(ROOT);
 	$zk->create(ROOT . '/kazoo', '');
 	my $before = () = $zk->lsr(ROOT);
 	$zk->zkcli_sh('setquota', '-N', 1 + $before + 3, ROOT);
@@ -116,10 +116,10 @@ END
 		$answer = $session->query("SELECT zk_lock_acquire('kazoo/never $try/used/deep', timeout => '5 s')");
 		last if $answer =~ /ERROR/;
 		$session->query('SELECT zk_lock_release_all()');
-		poll_until(sub { !grep { m{/never} } $zk->lsr(ROOT) }, 10) // die;
+		poll_until(sub { !grep { m{/never} } $zk->lsr(ROOT) }) // die;
 	}
 	like($answer, qr/ERROR:  ZK003.*quota/s, 'directories are made, and the node is refused');
-	ok(defined poll_until(sub { !grep { m{/never} } $zk->lsr(ROOT) }, 5), 'a_directory_that_never_had_a_node_is_removed')
+	ok(defined poll_until(sub { !grep { m{/never} } $zk->lsr(ROOT) }), 'a_directory_that_never_had_a_node_is_removed')
 	  or diag join ' ', $zk->lsr(ROOT);
 	is(scalar(grep { m{/kazoo$} } $zk->lsr(ROOT)), 1, 'a_directory_of_another_client_stays');
 	$zk->zkcli_sh('delquota', ROOT);

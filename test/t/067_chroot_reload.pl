@@ -33,7 +33,7 @@ sub begin_commit
 	$holder->query(q{SET synchronous_commit = on; BEGIN; INSERT INTO ledger VALUES ('in time')});
 	$holder->send('COMMIT');
 	my $backend = $holder->backend;
-	poll_until(sub { $node->safe_psql('postgres', "SELECT wait_event FROM pg_stat_activity WHERE pid = $backend") eq 'SyncRep' }, 10) // die;
+	poll_until(sub { $node->safe_psql('postgres', "SELECT wait_event FROM pg_stat_activity WHERE pid = $backend") eq 'SyncRep' }) // die;
 	kill 'STOP', $backend;
 	return $holder;
 }
@@ -48,7 +48,7 @@ foreach my $worker ('goes on', 'is restarted')
 	my $holder = begin_commit($lock);
 	my $waiter = ZkTest::Session->new($other);
 	$waiter->send("SELECT zk_lock_acquire('$lock')");
-	poll_until(sub { nodes($from) == 2 }, 10) // die;
+	poll_until(sub { nodes($from) == 2 }) // die;
 	my $idle = ZkTest::Session->new($node);
 	$idle->query(q{SELECT zk_lock_acquire('idle')});
 	$offset = -s $node->logfile;
@@ -61,8 +61,8 @@ foreach my $worker ('goes on', 'is restarted')
 	{
 		my $old = worker_of($node);
 		$node->safe_psql('postgres', "SELECT pg_terminate_backend($old)");
-		poll_until(sub { my $pid = worker_of($node); $pid ne '' && $pid ne $old }, 20) // die;
-		ok(defined poll_until(sub { log_since($node, $offset) =~ /worker started.*connected again/s }, 10), 'the worker is restarted, with the same ZooKeeper session');
+		poll_until(sub { my $pid = worker_of($node); $pid ne '' && $pid ne $old }) // die;
+		ok(defined poll_until(sub { log_since($node, $offset) =~ /worker started.*connected again/s }), 'the worker is restarted, with the same ZooKeeper session');
 	}
 	unlike(log_since($node, $offset), qr/ended, \d+ held/, "the worker $worker: the ZooKeeper session is there");
 	ok(!$waiter->answered, "the worker $worker: a_chroot_reload_does_not_overtake_a_commit");
@@ -72,15 +72,15 @@ foreach my $worker ('goes on', 'is restarted')
 
 	kill 'CONT', $holder->backend;
 	$node->safe_psql('postgres', 'SELECT pg_cancel_backend(' . $holder->backend . ')');
-	ok(defined poll_until(sub { $holder->answered }, 10), "the worker $worker: the commit ends");
+	ok(defined poll_until(sub { $holder->answered }), "the worker $worker: the commit ends");
 	unlike($holder->wait, qr/ERROR/, "the worker $worker: it is one");
-	ok(defined poll_until(sub { $waiter->answered }, 10), "the worker $worker: and only then the next one is granted");
+	ok(defined poll_until(sub { $waiter->answered }), "the worker $worker: and only then the next one is granted");
 	like($waiter->wait, qr/^\d+$/, "the worker $worker: the lock");
-	like($late->wait(20), qr/^\d+$/, "the worker $worker: what was asked meanwhile is granted");
+	like($late->wait, qr/^\d+$/, "the worker $worker: what was asked meanwhile is granted");
 	is(scalar nodes($to), 1, "the worker $worker: in the new tree");
 	is(scalar nodes($from), 1, "the worker $worker: and nothing is left in the old one but the other server's");
 	$_->quit foreach $holder, $waiter, $late, $idle;
-	poll_until(sub { !nodes('one') && !nodes('two') }, 10) // diag 'nodes are left';
+	poll_until(sub { !nodes('one') && !nodes('two') }) // diag 'nodes are left';
 }
 is($node->safe_psql('postgres', q{SELECT count(*) FROM ledger WHERE entry = 'in time'}), 2, 'both commits are there');
 is($node->safe_psql('postgres', q{SELECT count(*) FROM ledger WHERE entry = 'too late'}), 0, 'and no other');

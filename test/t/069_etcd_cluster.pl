@@ -113,7 +113,7 @@ ok($raw->(1, 5), 'and does again');
 			open STDERR, '>&', \*STDOUT;
 			exec 'etcdctl', '--endpoints', $front, @command or POSIX::_exit(127);
 		}
-		poll(sub { process_state($pid) =~ /^Z?$/ || $seen->() }, 10);
+		poll(sub { process_state($pid) =~ /^Z?$/ || $seen->() });
 		kill 'KILL', $pid;
 		waitpid $pid, 0;
 		return ZkProcess::read_file($file);
@@ -162,7 +162,7 @@ ok($raw->(1, 5), 'and does again');
 				$etcd->put('/wire/watched', 'event ' . ++$n) if $pattern eq 'event 1';
 				sysread $watch, $seen, 4096, length $seen if IO::Select->new($watch)->can_read(0.1);
 				return $seen =~ /$pattern/;
-			}, 10);
+			});
 	};
 	ok($see->('event 1'), 'an event');
 	$etcd->proxy(2, 'drop_events');
@@ -187,7 +187,7 @@ ok($raw->(1, 5), 'and does again');
 
 	# a minority of one, with its clients
 	$etcd->isolate($next);
-	ok(poll(sub { ($etcd->mode($leader) // '') eq 'leader' || ($etcd->mode($third) // '') eq 'leader' }, 15), 'isolate: the others elect one');
+	ok(poll(sub { ($etcd->mode($leader) // '') eq 'leader' || ($etcd->mode($third) // '') eq 'leader' }), 'isolate: the others elect one');
 	ok(defined $etcd->v3('kv/put', { key => EtcdCli::b64('/lost') }, node => $next, timeout => 1)->{error}, 'isolate: no write there');
 	ok(!defined $etcd->v3('kv/put', { key => EtcdCli::b64('/done') }, node => $third, timeout => 10)->{error}, 'isolate: one here');
 	$etcd->rejoin($next);
@@ -211,7 +211,7 @@ ok($raw->(1, 5), 'and does again');
 			'freeze_disk: nothing is written by way of this member');
 		# itself it still says that it leads
 		my @others = grep { $_ != $frozen } $etcd->all;
-		ok(poll(sub { grep { ($etcd->mode($_) // '') eq 'leader' } @others }, 15), 'freeze_disk: another leads');
+		ok(poll(sub { grep { ($etcd->mode($_) // '') eq 'leader' } @others }), 'freeze_disk: another leads');
 		$etcd->thaw_disk($frozen);
 		$etcd->wait_for_quorum;
 		ok(!defined $etcd->v3('kv/put', { key => EtcdCli::b64('/thawed') }, node => $frozen, timeout => 10)->{error}, 'thaw_disk: it does again');
@@ -263,7 +263,7 @@ is_deeply([ grep { process_state($_) !~ /^Z?$/ } @pids ], [], 'stop: nothing run
 	my $one = EtcdCluster->new(quota => 4_000_000, name => 'full')->start;
 	is($one->leader, 1, 'a single member');
 	my $error;
-	poll(sub { $error = $one->v3('kv/put', { key => EtcdCli::b64('/x'), value => EtcdCli::b64('x' x 500_000) })->{error} }, 10);
+	poll(sub { $error = $one->v3('kv/put', { key => EtcdCli::b64('/x'), value => EtcdCli::b64('x' x 500_000) })->{error} });
 	like($error, qr/database space exceeded/, 'quota');
 	is_deeply([ $one->alarms ], ['NOSPACE'], 'alarms');
 	$one->compact;
@@ -291,7 +291,7 @@ SKIP:
 			qw(openssl s_client -ign_eof -alpn h2 -verify_return_error -connect), "127.0.0.1:$tls->{port}{1}{client}",
 			'-CAfile', $tls->tls_file('ca.crt'), '-cert', "$file.crt", '-key', "$file.key" ],
 			'<', '/dev/null', '>&', \$output);
-		poll(sub { $client->pump_nb; $output =~ /$settings_frame|$alert/ }, 30);
+		poll(sub { $client->pump_nb; $output =~ /$settings_frame|$alert/ });
 		$client->kill_kill;
 		return $output;
 	};

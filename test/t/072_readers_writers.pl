@@ -51,7 +51,7 @@ foreach my $who (1 .. @sessions)
 my $deadline = time + $seconds + 70;
 my @answers = map { my $left = $deadline - time; $_->wait($left > 0 ? $left : 0) // 'no answer' } @sessions;
 is(join("\n", grep { $_ ne '' } @answers), '', 'no errors');
-poll_until(sub { !$zk->ls(lock_directory('rw')) }, 5);
+poll_until(sub { !$zk->ls(lock_directory('rw')) });
 is(join(' ', $zk->ls(lock_directory('rw'))), '', 'no node is left');
 $_->quit foreach @sessions;
 
@@ -83,8 +83,11 @@ SELECT sum(n), max(longest), percentile_disc(0.5) WITHIN GROUP (ORDER BY typical
 FROM (SELECT count(*) AS n, extract(epoch FROM max(since - asked)) AS longest,
 	extract(epoch FROM percentile_disc(0.5) WITHIN GROUP (ORDER BY since - asked)) AS typical FROM holds WHERE mode = '$mode' GROUP BY who) t
 END
-	# In turn: 110 requests ahead at most, ten of which hold alone.
-	cmp_ok($longest, '<', 15, "$mode: nobody starves");
+	# A request is overtaken only until it has reached the queue. One that starves is overtaken to the end.
+	cmp_ok(sql($server{a}, <<"END"), '<', 3 * ($readers + $writers), "$mode: nobody starves");
+SELECT count(*) FROM holds later, (SELECT * FROM holds WHERE mode = '$mode' ORDER BY since - asked DESC LIMIT 1) slowest
+WHERE later.asked > slowest.asked AND later.since < slowest.since
+END
 	note sprintf '%s: %d holds, at least %d each, longest wait %.3f s, usually %.3f s', $mode, $holds, $least, $longest, $typical;
 }
 

@@ -75,8 +75,7 @@ sub all_wait
 		sub {
 			($nodes, $watched) = look(@of);
 			return !grep { keys %{ $nodes->{$_} // {} } != 2 || !$watched->{$_} } @of;
-		},
-		20) and return '';
+		}) and return '';
 	return join ' | ', grep { keys %{ $nodes->{$_} // {} } != 2 || !$watched->{$_} } @of;
 }
 
@@ -111,7 +110,7 @@ for (my $at = 0; $at < @names; $at += $side_by_side)
 	$zklock->query('SELECT zk_lock_release_all()');
 	foreach my $i (0 .. $#some)
 	{
-		my $told = $clients[$i]->answer(20);
+		my $told = $clients[$i]->answer;
 		$granted++ if $told && $told->{what} eq 'acquired';
 		push @wrong, "Curator does not get: $some[$i]" if !$told || $told->{what} ne 'acquired';
 	}
@@ -125,10 +124,10 @@ for (my $at = 0; $at < @names; $at += $side_by_side)
 	$clients[$_]->release foreach 0 .. $#some;
 	foreach my $i (0 .. $#some)
 	{
-		my $told = $clients[$i]->answer(20);
+		my $told = $clients[$i]->answer;
 		push @wrong, "Curator does not release: $some[$i]" if !$told || $told->{what} ne 'released';
 	}
-	$answer = $zklock->wait(40) // 'no answer';
+	$answer = $zklock->wait // 'no answer';
 	$granted += $answer if $answer =~ /^\d+$/;
 	push @wrong, "then zklock gets $answer of: @some" if $answer ne scalar @some;
 	$zklock->query('SELECT zk_lock_release_all()');

@@ -61,28 +61,28 @@ sub waits_behind_a_child
 	is(has($below, "$name/$child"), 't', "$kind, $child: the lock below is held");
 	is(has($first, $name, $mode), 't', "zklock holds the name above ($mode)");
 	$peer->acquire($how, $name);
-	defined poll_until(sub { keys %{ { queue_of($zk, $name) } } == 2 }, 10) or die 'does not queue';
+	defined poll_until(sub { keys %{ { queue_of($zk, $name) } } == 2 }) or die 'does not queue';
 	ok(!$peer->take, 'it waits');
 	is($first->query("SELECT zk_lock_release('$name')"), 't', 'zklock lets go');
-	defined poll_until(sub { keys %{ { queue_of($zk, $name) } } == 1 }, 10) or die 'zklock is still there';
+	defined poll_until(sub { keys %{ { queue_of($zk, $name) } } == 1 }) or die 'zklock is still there';
 	# it watches whom it waits for
-	ok(defined poll_until(sub { watchers_of($zk, $name, $child) }, 10), 'documented: then it waits for the directory of the lock below');
+	ok(defined poll_until(sub { watchers_of($zk, $name, $child) }), 'documented: then it waits for the directory of the lock below');
 	ok(!$peer->take, 'and does not hold');
 	is(has($first, $name, $mode), 'f', 'to zklock, its node is that of somebody who waits or holds: taken');
 	$first->send("SELECT zk_lock_acquire('$name', '$mode', timeout => '30 s')");
-	defined poll_until(sub { keys %{ { queue_of($zk, $name) } } == 2 }, 10) or die 'zklock does not queue';
+	defined poll_until(sub { keys %{ { queue_of($zk, $name) } } == 2 }) or die 'zklock does not queue';
 	ok(!$first->answered, 'two_never_hold_beside_a_lock_below: zklock waits for it');
 
 	# the lock below is given back and the ensemble removes its directory
 	is($below->query("SELECT zk_lock_release('$name/$child')"), 't', 'the lock below is given back');
-	defined poll_until(sub { !$zk->ls(lock_directory("$name/$child")) }, 5) or die 'its node stays';
+	defined poll_until(sub { !$zk->ls(lock_directory("$name/$child")) }) or die 'its node stays';
 	ok(!$peer->take, 'its directory still stands: it waits');
 	$zk->delete(lock_directory("$name/$child"));
-	is(($peer->answer(10) // { what => 'no answer' })->{what}, 'acquired', 'its directory is gone: it holds');
+	is(($peer->answer // { what => 'no answer' })->{what}, 'acquired', 'its directory is gone: it holds');
 	ok(!$first->answered, 'alone');
 	$peer->release;
-	is($peer->answer(10)->{what}, 'released', 'it lets go');
-	like($first->wait(10), qr/^\d+$/, 'zklock is next');
+	is($peer->answer->{what}, 'released', 'it lets go');
+	like($first->wait, qr/^\d+$/, 'zklock is next');
 	$_->query('SELECT zk_lock_release_all()') foreach $below, $first;
 	return;
 }
@@ -96,18 +96,18 @@ sub takes_turns_beside_a_child
 
 	is(has($below, "$name/$child"), 't', "$kind, $child: the lock below is held");
 	$peer->acquire('mutex', $name);
-	is(($peer->answer(10) // { what => 'no answer' })->{what}, 'acquired', 'it holds the name above');
+	is(($peer->answer // { what => 'no answer' })->{what}, 'acquired', 'it holds the name above');
 	is(has($first, $name), 'f', 'zklock does not');
 	$peer->release;
-	is($peer->answer(10)->{what}, 'released', 'it lets go');
+	is($peer->answer->{what}, 'released', 'it lets go');
 	is(has($first, $name), 't', 'zklock does');
 	$peer->acquire('mutex', $name);
-	defined poll_until(sub { keys %{ { queue_of($zk, $name) } } == 2 }, 10) or die 'does not queue';
+	defined poll_until(sub { keys %{ { queue_of($zk, $name) } } == 2 }) or die 'does not queue';
 	ok(!$peer->take, 'and it waits');
 	$first->query("SELECT zk_lock_release('$name')");
-	is(($peer->answer(10) // { what => 'no answer' })->{what}, 'acquired', 'for its turn');
+	is(($peer->answer // { what => 'no answer' })->{what}, 'acquired', 'for its turn');
 	$peer->release;
-	$peer->answer(10);
+	$peer->answer;
 	$below->query("SELECT zk_lock_release('$name/$child')");
 	return;
 }
@@ -188,7 +188,7 @@ SKIP:
 		{
 			my $held = $below[$i]->query("SELECT zk_lock_release_all()");
 			$busy += $held;
-			poll_until(sub { !$zk->ls(lock_directory("busy/$i")) }, 5) if $held;
+			poll_until(sub { !$zk->ls(lock_directory("busy/$i")) }) if $held;
 			$zk->delete(lock_directory("busy/$i")) if $held;
 			$below[$i]->query("SELECT zk_lock_try_acquire('busy/$i')") if !$held && $continues->();
 		}

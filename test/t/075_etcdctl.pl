@@ -94,7 +94,7 @@ local $ENV{ETCDCTL_API} = 3;
 	$etcd->delete($_) foreach @below;
 	my $output = '';
 	my $holder = start([ 'etcdctl', "--endpoints=$endpoint", 'lock', '/zklock/beside' ], '<', \undef, '>', \$output, '2>', \$output);
-	poll_until(sub { $holder->pump_nb; $output =~ /^\S+\n/m }, 10) // die "etcdctl: $output";
+	poll_until(sub { $holder->pump_nb; $output =~ /^\S+\n/m }) // die "etcdctl: $output";
 	my ($key) = $output =~ /^(\S+)$/m;
 	is($sees->($key), 1, 'a key beside the queue: the log says so');
 	like(slurp_file($log), qr{HINT:.*with the prefix "/zklock/beside/"}, 'and what to do');
@@ -128,7 +128,7 @@ SKIP: { skip "Go: $go", 1 if defined $go; }
 ok(!-e "$dir/overlaps", 'nobody holds beside another') or diag slurp_file("$dir/overlaps");
 my $changes = grep { $grants[$_] ne $grants[ $_ - 1 ] } 1 .. $#grants;
 cmp_ok($changes, '>', $each, "they took turns, $changes times in " . @grants);
-nodes_become($etcd, 'turns', 0, 2);
+nodes_become($etcd, 'turns', 0);
 is(join(' ', contenders($etcd, 'turns')), '', 'no key is left');
 $_->stop foreach @servers;
 done_testing();

@@ -22,7 +22,7 @@ my ($z, $z2) = map { ZkTest::Session->new($node) } 1 .. 2;
 sub expect
 {
 	my ($client, $what, $test) = @_;
-	my $answer = $client->answer(20) // { what => 'no answer' };
+	my $answer = $client->answer // { what => 'no answer' };
 	is($answer->{what} . ($answer->{text} ? " $answer->{text}" : ''), $what, $test);
 	return;
 }
@@ -36,16 +36,16 @@ foreach my $round (1 .. 5)
 	expect($c, 'acquired', 'Curator holds a semaphore mutex');
 	is($z->query(q{SELECT zk_semaphore_try_acquire('sm', 1)}), '', 'a try at a semaphore of one lease: taken');
 	$z->send(q{SELECT zk_semaphore_acquire('sm', 1, '30 s')});
-	poll_until(sub { nodes('sm/leases') == 2 }, 10) // die 'does not queue';
+	poll_until(sub { nodes('sm/leases') == 2 }) // die 'does not queue';
 	ok(!$z->answered, 'zklock waits');
 	$c->release;
 	expect($c, 'released', 'Curator lets go');
-	like($z->wait(10), qr/^\d+$/, 'zklock holds');
+	like($z->wait, qr/^\d+$/, 'zklock holds');
 	$c2->acquire('semaphoremutex', 'sm');
-	poll_until(sub { nodes('sm/leases') == 2 }, 10) // die 'does not queue';
+	poll_until(sub { nodes('sm/leases') == 2 }) // die 'does not queue';
 	# an answer to a request that the same ZooKeeper session sent afterwards
 	$c->participants('semaphore', 'sm');
-	is(scalar @{ $c->answer(10)->{nodes} }, 2, 'there are two');
+	is(scalar @{ $c->answer->{nodes} }, 2, 'there are two');
 	ok(!$c2->take, 'Curator waits');
 	is($z2->query(q{SELECT zk_semaphore_try_acquire('sm', 1)}), '', 'and another try says taken');
 	is($z->query(q{SELECT zk_semaphore_release('sm')}), 't', 'zklock lets go');
@@ -53,7 +53,7 @@ foreach my $round (1 .. 5)
 	$c2->release;
 	expect($c2, 'released', 'and lets go');
 }
-poll_until(sub { nodes('sm/leases') + nodes('sm/locks') == 0 }, 5);
+poll_until(sub { nodes('sm/leases') + nodes('sm/locks') == 0 });
 is(nodes('sm/leases') + nodes('sm/locks'), 0, 'no node is left');
 
 # Threads of Curator and tries and waits of zklock, all for one lease
@@ -94,8 +94,7 @@ is(nodes('sm/leases') + nodes('sm/locks'), 0, 'no node is left');
 				delete $inside{$_};
 			}
 			return $grants >= 150;
-		},
-		60);
+		});
 	ok(defined $done, 'a hundred and fifty turns') or diag "$grants";
 	is($most, 1, 'a_semaphore_mutex_and_tries_of_zklock_never_hold_together');
 	$_->kill_client foreach @z;
@@ -118,20 +117,20 @@ foreach my $round (1 .. 5)
 {
 	like($z->query(q{SELECT zk_lock_acquire('multi/two')}), qr/^\d+$/, 'zklock holds one of two');
 	$c->acquire('multi', $both);
-	poll_until(sub { contenders($zk, 'multi/two') == 2 }, 10) // die 'does not queue';
+	poll_until(sub { contenders($zk, 'multi/two') == 2 }) // die 'does not queue';
 	ok(!$c->take, 'Curator waits for both');
 	is($z2->query(q{SELECT zk_lock_try_acquire('multi/one')}), '', 'with the first one taken');
 	$z->query(q{SELECT zk_lock_release('multi/two')});
 	expect($c, 'acquired', 'Curator holds both');
 	is($z->query(qq{SELECT zk_lock_try_acquire('multi/$_')}), '', "to zklock, $_ is taken") foreach qw(one two);
 	$z->send(q{SELECT zk_lock_acquire('multi/one')});
-	poll_until(sub { contenders($zk, 'multi/one') == 2 }, 10) // die 'does not queue';
+	poll_until(sub { contenders($zk, 'multi/one') == 2 }) // die 'does not queue';
 	ok(!$z->answered, 'zklock waits');
 	$c->release;
 	expect($c, 'released', 'Curator lets go of both');
-	like($z->wait(10), qr/^\d+$/, 'zklock is next');
+	like($z->wait, qr/^\d+$/, 'zklock is next');
 	$z->query('SELECT zk_lock_release_all()');
-	poll_until(sub { nodes('multi/one') + nodes('multi/two') == 0 }, 5);
+	poll_until(sub { nodes('multi/one') + nodes('multi/two') == 0 });
 }
 is(nodes('multi/one') + nodes('multi/two'), 0, 'no node is left');
 
@@ -140,17 +139,17 @@ foreach my $round (1 .. 5)
 {
 	like($z->query(q{SELECT zk_locks_acquire('{multi/two,multi/one}')}), qr/^\{\d+,\d+\}$/, 'zklock holds both');
 	$c->acquire('multi', $both);
-	poll_until(sub { contenders($zk, 'multi/one') == 2 }, 10) // die 'does not queue';
+	poll_until(sub { contenders($zk, 'multi/one') == 2 }) // die 'does not queue';
 	is(nodes('multi/two'), 1, 'Curator waits for the first one only');
 	is($z->query('SELECT zk_lock_release_all()'), 2, 'zklock lets go of both');
 	expect($c, 'acquired', 'Curator holds both');
 	is($z2->query(q{SELECT zk_locks_try_acquire('{multi/one,multi/two}')}), '', 'a try of zklock says taken');
 	$z->send(q{SELECT zk_locks_acquire('{multi/two,multi/one}')});
-	poll_until(sub { contenders($zk, 'multi/one') == 2 }, 10) // die 'does not queue';
+	poll_until(sub { contenders($zk, 'multi/one') == 2 }) // die 'does not queue';
 	is(nodes('multi/two'), 1, 'zklock waits for the first one only');
 	$c->release;
 	expect($c, 'released', 'Curator lets go of both');
-	like($z->wait(10), qr/^\{\d+,\d+\}$/, 'zklock is next');
+	like($z->wait, qr/^\{\d+,\d+\}$/, 'zklock is next');
 	$z->query('SELECT zk_lock_release_all()');
 }
 
@@ -187,8 +186,7 @@ foreach my $round (1 .. 5)
 				delete $inside{$_};
 			}
 			return $grants >= 150;
-		},
-		60);
+		});
 	ok(defined $done, 'a hundred and fifty turns at both') or diag "$grants";
 	is($most, 1, 'a_multi_lock_and_several_locks_of_zklock_never_hold_together');
 	$_->kill_client foreach @z;

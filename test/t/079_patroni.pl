@@ -6,6 +6,8 @@
 # Either coordinator will do.
 #
 # Tier: long.
+#
+# This file runs alone: it checks how soon the locks of a dead server are free.
 
 use strict;
 use warnings;
@@ -100,7 +102,7 @@ sub patronictl { return patronictl_begins(@_)->(); }
 sub both_become
 {
 	my ($column, $value) = @_;
-	return defined poll_until(sub { 2 == grep { ($_->{$column} // '') =~ $value } @{ decode_json(patronictl(qw(list -f json))) } }, 30);
+	return defined poll_until(sub { 2 == grep { ($_->{$column} // '') =~ $value } @{ decode_json(patronictl(qw(list -f json))) } });
 }
 
 # The answer of a server that may not be there.
@@ -110,7 +112,7 @@ sub ask
 	my ($answer) = run_command([ 'psql', '-XAtq', '-d', $node->connstr('postgres'), '-c', $query ]);
 	return $answer;
 }
-sub becomes { my ($node, $query, $answer, $timeout) = @_; return poll_until(sub { ask($node, $query) eq $answer }, $timeout // 30); }
+sub becomes { my ($node, $query, $answer, $timeout) = @_; return poll_until(sub { ask($node, $query) eq $answer }, $timeout); }
 my $recovers = 'SELECT pg_is_in_recovery()';
 
 # Without this a new primary would lack what the old one wrote last, and the old one could not follow it.
@@ -134,15 +136,15 @@ sub other_waits
 {
 	my ($what) = @_;
 	$other->send(q{SELECT zk_lock_acquire('job')});
-	ok(defined nodes_become($zk, 'job', 2, 10), "$what: another server waits for it");
+	ok(defined nodes_become($zk, 'job', 2), "$what: another server waits for it");
 	return;
 }
 
 my ($one, $two) = map { PostgreSQL::Test::Cluster->new($_) } qw(one two);
 start_patroni($one, q{, zklock.server_name: 'one'});
-defined becomes($one, $recovers, 'f', 60) or die 'Patroni does not make a primary: ' . log_since($one, 0);
+defined becomes($one, $recovers, 'f') or die 'Patroni does not make a primary: ' . log_since($one, 0);
 start_patroni($two);
-defined becomes($two, $recovers, 't', 60) or die 'Patroni does not make a standby: ' . log_since($two, 0);
+defined becomes($two, $recovers, 't') or die 'Patroni does not make a standby: ' . log_since($two, 0);
 # What is changed before a member has come that far is not told to its server.
 both_become('State', qr/^(?:running|streaming)$/) or die 'the members do not run: ' . patronictl('list');
 
@@ -169,7 +171,7 @@ patronictl(qw(edit-config --force -p), 'zklock.session_timeout=' . T . 's');
 ok(both_become('Pending restart', qr/\*/), 'edit-config: so it is for a setting of zklock');
 ok(!$job->answered && !$other->answered, 'edit-config: the lock is held as before');
 my $restart = patronictl_begins(qw(restart shop --force));
-like($job->wait(30) // 'none', qr/57P01/, 'restart: the connection ends');
+like($job->wait // 'none', qr/57P01/, 'restart: the connection ends');
 like($other->wait(T / 2) // 'none', qr/^\d+$/, 'restart: and the other server has the lock at once');
 $restart->();
 foreach my $node ($one, $two)
@@ -194,7 +196,7 @@ like($token, qr/^\d+$/, 'switchover: a standby takes a lock');
 like(sql($one, q{SELECT server FROM zk_lock_queue('early')}), qr/^\S+:@{[ $two->port ]}$/, 'the other one has the default');
 like($early->query(q{INSERT INTO work VALUES ('early')}), qr/25006/, 'switchover: under which it cannot write');
 my $switchover = patronictl_begins(qw(switchover --force --candidate two));
-like($job->wait(30) // 'none', qr/57P01/, 'switchover: the connections to the old primary end');
+like($job->wait // 'none', qr/57P01/, 'switchover: the connections to the old primary end');
 like($other->wait(T / 2) // 'none', qr/^\d+$/, 'switchover: and the other server has the lock at once');
 $switchover->();
 ok(defined becomes($two, $recovers, 'f'), 'switchover: the standby is the primary');
@@ -228,7 +230,7 @@ wait_for_lease($two);
 $job = begin_job($two, 'node');
 my $waiter = ZkTest::Session->new($one);
 $waiter->send(q{CALL zk_lock_wait('job')});
-ok(defined nodes_become($zk, 'job', 2, 10), 'node killed: the standby waits for the lock');
+ok(defined nodes_become($zk, 'job', 2), 'node killed: the standby waits for the lock');
 is_followed($two, 'node killed');
 my $start = time;
 kill 'KILL', processes_in($two->basedir);
@@ -249,6 +251,6 @@ $waiter->query('SELECT zk_lock_release_all()');
 $job = begin_job($one, 'coordinator');
 $zk->freeze_all;
 like($job->wait(T + 5) // 'none', qr/ZK001/, 'coordinator away: the transaction is cancelled');
-ok(defined becomes($one, $recovers, 't', 60), 'coordinator away: Patroni demotes the primary');
+ok(defined becomes($one, $recovers, 't'), 'coordinator away: Patroni demotes the primary');
 
 done_testing();

@@ -95,14 +95,14 @@ sub runs { my ($name, $condition) = @_; return $node{$name}->safe_psql('postgres
 $session{$_}->send($node{$_}{schedule}) foreach qw(a b);
 foreach my $session (@session{qw(a b)})
 {
-	like($session->wait(20) // 'nothing', qr/^\d+$/, 'the job is scheduled');
+	like($session->wait // 'nothing', qr/^\d+$/, 'the job is scheduled');
 	$session->quit;
 }
 my $start = time;
 poll_until(sub { time - $start >= $seconds }, $seconds + 1);
 # No more of it: to unschedule a job cancels it, so it is put off to a day that never comes, and its last run ends
 sql($node{$_}, q{SELECT cron.alter_job(jobid, schedule => '0 0 30 2 *') FROM cron.job WHERE jobname = 'billing'}) foreach qw(a b);
-ok(defined poll_until(sub { !grep { runs($_, q{status NOT IN ('succeeded', 'failed')}) ne '0' } qw(a b) }, 20), 'a moment without a run');
+ok(defined poll_until(sub { !grep { runs($_, q{status NOT IN ('succeeded', 'failed')}) ne '0' } qw(a b) }), 'a moment without a run');
 $node{$_}->safe_psql('postgres', q{SELECT cron.unschedule('billing')}) foreach qw(a b);
 
 my (%outcome, %at);
@@ -156,19 +156,19 @@ sub waited
 }
 my $waited = waited();
 note "$waited waits";
-ok(defined poll_until(sub { ledger(q{SELECT clock_timestamp() >= max(tick) + interval '2 s' FROM entry}) eq 't' }, 20), 'another tick is due');
+ok(defined poll_until(sub { ledger(q{SELECT clock_timestamp() >= max(tick) + interval '2 s' FROM entry}) eq 't' }), 'another tick is due');
 my $begins = q{SELECT count(*) FROM witness WHERE what = 'begin'};
 my $before = ledger($begins);
 my $gate = ZkTest::Session->new($ledger);
 $gate->query('SELECT pg_advisory_lock(1)');
 %session = map { $_ => ZkTest::Session->new($node{$_}) } qw(a b);
 $session{a}->send('SELECT bill_tick()');
-ok(defined poll_until(sub { ledger($begins) > $before }, 20), 'one is at it');
+ok(defined poll_until(sub { ledger($begins) > $before }), 'one is at it');
 $session{b}->send('SELECT bill_tick()');
-ok(defined poll_until(sub { $node{b}->safe_psql('postgres', q{SELECT count(*) FROM zk_locks WHERE state = 'waiting'}) eq '1' }, 20), 'whoever comes then waits');
+ok(defined poll_until(sub { $node{b}->safe_psql('postgres', q{SELECT count(*) FROM zk_locks WHERE state = 'waiting'}) eq '1' }), 'whoever comes then waits');
 $gate->quit;
-is($session{a}->wait(20), 'done', 'the first one does its work');
-like($session{b}->wait(20), qr/^(too late|done)$/, 'then the other one has its turn');
+is($session{a}->wait, 'done', 'the first one does its work');
+like($session{b}->wait, qr/^(too late|done)$/, 'then the other one has its turn');
 is(waited(), $waited + 1, 'it has waited for the lock');
 $_->quit foreach values %session;
 

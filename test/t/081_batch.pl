@@ -45,7 +45,7 @@ my ($code, $output) = finish(start());
 is($code, 0, 'done: exit code 0');
 like($output, qr/\Abatch: done under token \d+\n\z/, 'done: and nothing else is said');
 is(state(), '15,20|2', 'done: the work is done');
-ok(defined nodes_become($zk, 'billing/batch', 0, 2), 'done: the lock is free');
+ok(defined nodes_become($zk, 'billing/batch', 0), 'done: the lock is free');
 
 # Another server is at it
 my $holder = ZkTest::Session->new($other);
@@ -55,7 +55,7 @@ is($code, 0, 'skipped: exit code 0');
 like($output, qr/\A\S*batch: another server is at it, skipped\n\z/, 'skipped: and it says why');
 is(state(), '15,20|2', 'skipped: nothing is done');
 $holder->query(q{SELECT zk_lock_release('billing/batch')});
-nodes_become($zk, 'billing/batch', 0, 10) // die 'the lock stays';
+nodes_become($zk, 'billing/batch', 0) // die 'the lock stays';
 
 # The lock is lost in the second step, which a trigger holds up
 $jobs->safe_psql('postgres', <<'END');
@@ -67,7 +67,7 @@ END
 my $blocker = ZkTest::Session->new($jobs);
 $blocker->query('SELECT pg_advisory_lock(1)');
 my $run = start();
-ok(defined poll_until(sub { $jobs->safe_psql('postgres', q{SELECT count(*) FROM pg_locks WHERE NOT granted AND locktype = 'advisory'}) eq '1' }, 20),
+ok(defined poll_until(sub { $jobs->safe_psql('postgres', q{SELECT count(*) FROM pg_locks WHERE NOT granted AND locktype = 'advisory'}) eq '1' }),
 	'lost: the first step is done, the second waits');
 is($other->safe_psql('postgres', q{SELECT zk_lock_break('billing/batch')}), 'released', 'lost: the lock is taken away');
 ($code, $output) = finish($run);

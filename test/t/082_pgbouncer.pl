@@ -53,7 +53,7 @@ sub pooler
 		exec $program, "$dir/pgbouncer.ini" or POSIX::_exit(127);
 	}
 	push @pids, $pid;
-	defined poll_until(sub { -S "$dir/.s.PGSQL.$port" }, 10) or die 'pgbouncer does not start: ' . slurp_file("$dir/out");
+	defined poll_until(sub { -S "$dir/.s.PGSQL.$port" }) or die 'pgbouncer does not start: ' . slurp_file("$dir/out");
 	return sub { return ZkTest::Session->new(Pool->new(dir => $dir, port => $port, database => $_[0])); };
 }
 END { local $?; kill 'KILL', $_ foreach @pids; }
@@ -75,7 +75,7 @@ $other->query(q{SELECT zk_lock_release('bill')});
 like($one->query(q{SELECT zk_lock_acquire('batch')}), qr/^\d+$/, 'reset always: a backend-level lock');
 is($one->query(q{SELECT zk_lock_is_held('batch')}), 'f', 'reset always: is not held in the next transaction');
 like($one->query(q{SELECT zk_fencing_token('batch')}), qr/ERROR:  55000/, 'reset always: and gives no token');
-like($other->query(q{SELECT zk_lock_acquire('batch', timeout => '5 s')}), qr/^\d+$/, 'reset always: another server gets it');
+like($other->query(q{SELECT zk_lock_acquire('batch')}), qr/^\d+$/, 'reset always: another server gets it');
 $other->query(q{SELECT zk_lock_release('batch')});
 
 # In session mode it is kept, and given back when the client leaves
@@ -84,7 +84,7 @@ like($session->query(q{SELECT zk_lock_acquire('batch')}), qr/^\d+$/, 'session mo
 is($session->query(q{SELECT zk_lock_is_held('batch')}), 't', 'session mode: is kept');
 is($other->query(q{SELECT zk_lock_try_acquire('batch') IS NULL}), 't', 'session mode: against another server');
 $session->quit;
-like($other->query(q{SELECT zk_lock_acquire('batch', timeout => '5 s')}), qr/^\d+$/, 'session mode: until the client leaves');
+like($other->query(q{SELECT zk_lock_acquire('batch')}), qr/^\d+$/, 'session mode: until the client leaves');
 $other->query(q{SELECT zk_lock_release('batch')});
 
 # What the file warns of: without the reset after each transaction

@@ -91,7 +91,7 @@ foreach my $name (sort keys %peer)
 		# The server holds: the peer waits
 		my $first = $backend->query("SELECT zk_lock_acquire('$lock')");
 		my $run = start($name, $lock);
-		ok(defined poll_until(sub { $zk->ls(lock_directory($lock)) == 2 }, 60), "$name waits for the server");
+		ok(defined poll_until(sub { $zk->ls(lock_directory($lock)) == 2 }), "$name waits for the server");
 		is($node->safe_psql('postgres', "SELECT string_agg(holds::text, ' ' ORDER BY position) FROM zk_lock_queue('$lock')"),
 			'true false', "$name is in the server's queue");
 		$backend->query("SELECT zk_lock_release('$lock')");
@@ -101,9 +101,9 @@ foreach my $name (sort keys %peer)
 		# The peer holds: the server waits
 		is($backend->query("SELECT zk_lock_try_acquire('$lock') IS NULL"), 't', "the server does not get what $name holds");
 		$backend->send("SELECT zk_lock_acquire('$lock')");
-		poll_until(sub { $zk->ls(lock_directory($lock)) == 2 }, 10) // die 'the server does not wait';
+		poll_until(sub { $zk->ls(lock_directory($lock)) == 2 }) // die 'the server does not wait';
 		is(finish($run), 0, "$name ends in peace");
-		my $third = $backend->wait(5) // '';
+		my $third = $backend->wait // '';
 		cmp_ok($third, '>', $second, 'the server holds, and its token is higher still');
 		$backend->query("SELECT zk_lock_release('$lock')");
 	}
@@ -118,14 +118,14 @@ foreach my $name (@peers)
 	cmp_ok(token_of($run{$name}), '>', 0, "$name holds");
 	$waiter{$name} = ZkTest::Session->new($node);
 	$waiter{$name}->send("SELECT zk_lock_acquire('cut/$name'); SELECT extract(epoch FROM clock_timestamp())");
-	poll_until(sub { $zk->ls(lock_directory("cut/$name")) == 2 }, 10) // die 'the server does not wait';
+	poll_until(sub { $zk->ls(lock_directory("cut/$name")) == 2 }) // die 'the server does not wait';
 }
 $zk->proxy(1, 'freeze');
 foreach my $name (@peers)
 {
-	my ($granted) = ($waiter{$name}->wait(30) // '') =~ /^\d+\n([\d.]+)$/;
+	my ($granted) = ($waiter{$name}->wait // '') =~ /^\d+\n([\d.]+)$/;
 	ok(defined $granted, "cut off: the server gets the lock of $name");
-	my $waited = poll_until(sub { -s "$dir/ended-$name" }, 5);
+	my $waited = poll_until(sub { -s "$dir/ended-$name" });
 	cmp_ok(defined $waited ? slurp_file("$dir/ended-$name") : 9e9, '<', $granted // 0, "cut off: $name has ended its command before");
 	is(finish($run{$name}), 75, 'cut off: and says that the lock is lost');
 }

@@ -55,7 +55,7 @@ sub start_stunnel
 	}
 	$pid{$name} = $pid;
 	my $port = $name eq 'server' ? $port{tls} : $port{zk1};
-	defined poll_until(sub { IO::Socket::INET->new(PeerAddr => "127.0.0.1:$port", Timeout => 1) }, 10)
+	defined poll_until(sub { IO::Socket::INET->new(PeerAddr => "127.0.0.1:$port", Timeout => 1) })
 	  or die "stunnel does not start: " . slurp_file("$dir/$name.log");
 	return;
 }
@@ -99,16 +99,16 @@ is(scalar contenders($zk, 'tls'), 1, 'which is in ZooKeeper');
 my $log = -s $node->logfile;
 my $session = $node->safe_psql('postgres', 'SELECT session_id FROM zk_session');
 stop_stunnel('client');
-ok(defined poll_until(sub { slurp_file($node->logfile, $log) =~ /zklock: lease lapsed, 1 held lock/ }, 15), 'stunnel is killed: the lease lapses');
+ok(defined poll_until(sub { slurp_file($node->logfile, $log) =~ /zklock: lease lapsed, 1 held lock/ }), 'stunnel is killed: the lease lapses');
 is($holder->query(q{SELECT zk_lock_is_held('tls')}), 'f', 'the lock is not certain');
 start_stunnel('client', $client_conf, 'pg1.example');
-ok(defined poll_until(sub { slurp_file($node->logfile, $log) =~ /zklock: lease is current again/ }, 15), 'stunnel is back: the lease is current again');
+ok(defined poll_until(sub { slurp_file($node->logfile, $log) =~ /zklock: lease is current again/ }), 'stunnel is back: the lease is current again');
 is($node->safe_psql('postgres', 'SELECT session_id FROM zk_session'), $session, 'with the same ZooKeeper session');
 is($holder->query(q{SELECT zk_fencing_token('tls')}), $token, 'and the same lock');
 
 # Killed on the other side, for longer than the ZooKeeper session lasts
 stop_stunnel('server');
-ok(defined poll_until(sub { !contenders($zk, 'tls') }, 20), 'the other stunnel is killed: the ensemble ends the session');
+ok(defined poll_until(sub { !contenders($zk, 'tls') }), 'the other stunnel is killed: the ensemble ends the session');
 start_stunnel('server', $server_conf, 'zk1.example');
 wait_for_lease($node);
 like($holder->query('SELECT 1'), qr/ERROR:  ZK001/, 'the lock is lost');

@@ -65,7 +65,7 @@ $stranger->append_conf('postgresql.conf', "shared_preload_libraries = 'zklock'\n
 $stranger->start;
 $stranger->safe_psql('postgres', 'CREATE EXTENSION zklock');
 my $error = '';
-ok(defined poll_until(sub { (undef, undef, $error) = $stranger->psql('postgres', q{SELECT zk_lock_acquire('bill', timeout => '1 s')}); $error =~ (on_etcd() ? qr/authentication failed|refuse|permi/ : qr/does not permit/) }, 15),
+ok(defined poll_until(sub { (undef, undef, $error) = $stranger->psql('postgres', q{SELECT zk_lock_acquire('bill', timeout => '1 s')}); $error =~ (on_etcd() ? qr/authentication failed|refuse|permi/ : qr/does not permit/) }),
 	'other credentials: no lock') or diag $error;
 is($node_b->safe_psql('postgres', q{SELECT count(*) FROM zk_lock_queue('bill')}), 1, 'and no place in the queue');
 $stranger->stop;
@@ -96,7 +96,7 @@ foreach my $name (sort keys %node)
 	$node{$name}->append_conf('postgresql.conf', "zklock.hosts = '" . $zk->hosts($replaced) . q{'});
 	$node{$name}->reload;
 	# only the new one is named here, so that it is known to be used
-	ok(defined poll_until(sub { $node{$name}->safe_psql('postgres', 'SELECT coordinator_server, lease_left > $$0$$ FROM zk_session') eq $zk->hosts($replaced) =~ s{^.*//}{}r . '|t' }, 20),
+	ok(defined poll_until(sub { $node{$name}->safe_psql('postgres', 'SELECT coordinator_server, lease_left > $$0$$ FROM zk_session') eq $zk->hosts($replaced) =~ s{^.*//}{}r . '|t' }),
 		"$name: after the reload it talks to the new node");
 	is($node{$name}->safe_psql('postgres', 'SELECT session_id, expiries FROM zk_session'), "$session{$name}|0", "$name: with the session that it had");
 	$node{$name}->append_conf('postgresql.conf', "zklock.hosts = '" . $zk->hosts . q{'});
@@ -104,9 +104,9 @@ foreach my $name (sort keys %node)
 }
 is($holder->query(q{SELECT zk_fencing_token('bill')}), $token, 'the lock was held all the time');
 $waiter->send(q{SELECT zk_lock_acquire('bill')});
-ok(defined poll_until(sub { $node_a->safe_psql('postgres', q{SELECT count(*) FROM zk_lock_queue('bill')}) eq '2' }, 20), 'another server waits for it');
+ok(defined poll_until(sub { $node_a->safe_psql('postgres', q{SELECT count(*) FROM zk_lock_queue('bill')}) eq '2' }), 'another server waits for it');
 $holder->query(q{SELECT zk_lock_release('bill')});
-cmp_ok($waiter->wait(20) // 0, '>', $token, 'and gets it, with a higher token');
+cmp_ok($waiter->wait // 0, '>', $token, 'and gets it, with a higher token');
 
 $_->stop foreach $node_a, $node_b;
 done_testing();

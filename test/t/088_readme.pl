@@ -46,7 +46,7 @@ IMPORT FOREIGN SCHEMA public LIMIT TO (zk_fence_remote, entry) FROM SERVER ledge
 CREATE PROCEDURE ledger.bill(tick timestamptz) LANGUAGE sql AS 'INSERT INTO ledger.entry VALUES (tick)';
 END
 my $job = sub { return $node->safe_psql('jobs', $readme{job}) };
-ok(defined poll_until(sub { $job->() =~ /^done\|/ }, 10), 'the job runs');
+ok(defined poll_until(sub { $job->() =~ /^done\|/ }), 'the job runs');
 $job->();
 is($node->safe_psql('accounts', 'SELECT bool_and(n = 1) FROM (SELECT count(*) AS n FROM entry GROUP BY tick) t'), 't', 'and a second call does not repeat the night');
 $sql->('DROP DATABASE jobs WITH (FORCE); DROP ROLE app');
@@ -62,7 +62,7 @@ foreach my $name ($settings =~ /^(\S+) = /mg)
 }
 $sql->($block{extension} =~ s/^SELECT.*//msr);
 my ($look) = $block{extension} =~ /^(SELECT .*)/m;
-ok(defined poll_until(sub { $sql->($look) =~ /^connected\|127\.0\.0\.1:\d+\|00:00:0[1-9]/ }, 20), 'the look at zk_session says that it works') or diag $sql->($look);
+ok(defined poll_until(sub { $sql->($look) =~ /^connected\|127\.0\.0\.1:\d+\|00:00:0[1-9]/ }), 'the look at zk_session says that it works') or diag $sql->($look);
 
 # The first example, with work that takes no minute
 $sql->($usage{example} =~ s/pg_sleep\(60\)/pg_sleep(0)/r);
@@ -71,9 +71,9 @@ $server[0]->query('BEGIN');
 is($server[0]->query('SELECT nightly()'), 'done', 'the first example: who comes first does the work');
 is($server[1]->query('SELECT nightly()'), 'skipped', 'and the next one does not');
 $server[0]->query('COMMIT');
-ok(defined poll_until(sub { $server[1]->query('SELECT nightly()') eq 'done' }, 10), 'until that has ended');
+ok(defined poll_until(sub { $server[1]->query('SELECT nightly()') eq 'done' }), 'until that has ended');
 like($server[0]->query($usage{downgrade}), qr/\A(\d+)\n\1\nt\z/, 'a downgrade keeps the token');
-ok(defined poll_until(sub { $server[1]->query(q{SELECT zk_xact_lock_try_acquire('catalog', 'read')}) =~ /^\d+$/ }, 10), 'and admits other readers');
+ok(defined poll_until(sub { $server[1]->query(q{SELECT zk_xact_lock_try_acquire('catalog', 'read')}) =~ /^\d+$/ }), 'and admits other readers');
 $_->quit foreach @server;
 
 # The GRANTs: app has transaction-level locks only, as behind a pooler, batch has all

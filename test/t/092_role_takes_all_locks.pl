@@ -52,11 +52,11 @@ is(used(), 12, 'a refusal leaves nothing behind');
 is($batch[1]->query(q{SELECT take('b1', 12)}), 'all', 'a second backend');
 like($batch[2]->query(q{SELECT zk_lock_acquire('b2')}), $of_role, 'a third one has no more of the role');
 is($batch[0]->query(q{SELECT zk_lock_release('b0/n1')}), 't', 'one is released');
-ok(defined poll_until(sub { $batch[2]->query(q{SELECT zk_lock_acquire('b2')}) =~ /^\d+$/ }, 5), 'and another one taken');
+ok(defined poll_until(sub { $batch[2]->query(q{SELECT zk_lock_acquire('b2')}) =~ /^\d+$/ }), 'and another one taken');
 
 # Many at once, at the limit: never one more than allowed.
 $_->query('SELECT zk_lock_release_all()') foreach @batch;
-ok(defined poll_until(sub { used() == 0 }, 10), 'all are released');
+ok(defined poll_until(sub { used() == 0 }), 'all are released');
 $node->safe_psql('postgres', 'ALTER ROLE batch SET zklock.max_locks_per_role = 10');
 my @crowd = map { ZkTest::Session->new($node, user => 'batch') } 1 .. 8;
 $_->send(q{DO $$ DECLARE refused int := 0; BEGIN FOR i IN 1 .. 300 LOOP
@@ -83,7 +83,7 @@ $node->safe_psql('postgres', 'ALTER ROLE batch RESET zklock.max_locks_per_role')
 
 # The reserve.
 $_->quit foreach @batch;
-ok(defined poll_until(sub { used() == 0 }, 10), 'all are gone');
+ok(defined poll_until(sub { used() == 0 }), 'all are gone');
 @batch = map { ZkTest::Session->new($node, user => 'batch') } 1 .. 2;
 my @others = map { ZkTest::Session->new($node, user => 'other') } 1 .. 2;
 is($_->query(q{SELECT take('r' || pg_backend_pid(), 12)}), 'all', 'half is taken') foreach @batch;
@@ -96,18 +96,18 @@ my $super = ZkTest::Session->new($node);
 is($super->query(q{SELECT take('s', 2)}), 'all', 'and a superuser');
 like($super->query(q{SELECT zk_lock_acquire('s/more')}), qr/ERROR:  54000: too many zklock locks\n/, 'until there is nothing left at all');
 $_->quit foreach @batch, @others, $watcher, $super;
-ok(defined poll_until(sub { used() == 0 }, 10), 'all are gone');
+ok(defined poll_until(sub { used() == 0 }), 'all are gone');
 
 # A superuser is exempt from the caps; the setting 0 lifts one.
 $super = ZkTest::Session->new($node);
 is($super->query(q{SELECT take('super', 30)}), 'all', 'a superuser has no cap');
 $super->quit;
-ok(defined poll_until(sub { used() == 0 }, 10), 'all are gone');
+ok(defined poll_until(sub { used() == 0 }), 'all are gone');
 $node->safe_psql('postgres', 'ALTER ROLE batch SET zklock.max_locks_per_backend = 0; ALTER ROLE batch SET zklock.max_locks_per_role = 0');
 my $free = ZkTest::Session->new($node, user => 'batch');
 is($free->query(q{SELECT take('free', 40)}), 'all', 'nor has one for whom a superuser has lifted it');
 $free->quit;
-ok(defined poll_until(sub { used() == 0 }, 10), 'all are gone');
+ok(defined poll_until(sub { used() == 0 }), 'all are gone');
 $node->safe_psql('postgres', 'ALTER ROLE batch RESET ALL');
 
 # ---------------------------------------------------------------------
@@ -120,7 +120,7 @@ SKIP:
 	$node->safe_psql('postgres', 'ALTER SYSTEM SET zklock.new_directories_per_second = 10');
 	$node->safe_psql('postgres', 'SELECT pg_reload_conf()');
 	my $flood = ZkTest::Session->new($node, user => 'batch');
-	ok(defined poll_until(sub { $flood->query('SHOW zklock.new_directories_per_second') eq '10' }, 10), 'the setting is there');
+	ok(defined poll_until(sub { $flood->query('SHOW zklock.new_directories_per_second') eq '10' }), 'the setting is there');
 	# the allowance grows again from the first name on
 	my $start = time;
 	is($flood->query(q{DO $$ BEGIN FOR i IN 1 .. 400 LOOP PERFORM zk_lock_acquire('burst ' || i); PERFORM zk_lock_release('burst ' || i); END LOOP; END $$}), '', 'hundreds of new names at once are nothing');
@@ -132,7 +132,7 @@ SKIP:
 	like($another->query(q{DO $$ BEGIN FOR i IN 1 .. 200 LOOP PERFORM zk_lock_acquire('flood/again' || i); PERFORM zk_lock_release('flood/again' || i); END LOOP; END $$}), qr/ERROR:  53400: too many new lock names/, 'for all backends of the role');
 	my $third = ZkTest::Session->new($node, user => 'third');
 	like($third->query(q{SELECT zk_lock_acquire('third ' || 1)}), qr/^\d+$/, 'others are not concerned');
-	ok(defined poll_until(sub { $another->query(q{SELECT zk_lock_acquire('flood/new')}) =~ /^\d+$/ }, 5), 'and after a moment nor is the role');
+	ok(defined poll_until(sub { $another->query(q{SELECT zk_lock_acquire('flood/new')}) =~ /^\d+$/ }), 'and after a moment nor is the role');
 	is($node->safe_psql('postgres', q{SELECT count(zk_lock_acquire('super ' || i)) FROM generate_series(1, 40) i}), '40', 'nor is a superuser');
 	# names that are there cost nothing
 	is($third->query(q{DO $$ BEGIN FOR i IN 1 .. 700 LOOP PERFORM zk_lock_acquire('the same'); PERFORM zk_lock_release('the same'); END LOOP; END $$}), '', 'a name that is there is no new directory');
@@ -142,7 +142,7 @@ SKIP:
 	my $former = ZkTest::Session->new($node, user => 'other');
 	is($former->query(q{DO $$ BEGIN FOR i IN 1 .. 800 LOOP PERFORM zk_lock_acquire('former ' || i); PERFORM zk_lock_release('former ' || i); END LOOP; END $$}), '', 'a superuser makes hundreds');
 	$node->safe_psql('postgres', 'ALTER ROLE other NOSUPERUSER');
-	ok(defined poll_until(sub { $former->query(q{SELECT zk_lock_acquire('former 1')}) =~ /^\d+$/ }, 5), 'a_role_that_was_a_superuser: it gets a lock soon');
+	ok(defined poll_until(sub { $former->query(q{SELECT zk_lock_acquire('former 1')}) =~ /^\d+$/ }), 'a_role_that_was_a_superuser: it gets a lock');
 
 	$_->quit foreach $flood, $another, $third, $former;
 }

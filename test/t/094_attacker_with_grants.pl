@@ -197,14 +197,14 @@ my $evil = '{"server":"x\\nALTER ROLE nobody SUPERUSER; --","pid":1,"user":"u\\u
 my $foreign = hold_lock($zk, 'foreign', $evil);
 my $waiter = ZkTest::Session->new($node);
 $waiter->send(q{SELECT zk_lock_acquire('foreign', timeout => '20 s')});
-ok(defined poll_until(sub { $node->safe_psql('postgres', q{SELECT count(*) FROM zk_lock_blockers WHERE name = 'foreign'}) eq '1' }, 10), 'a foreign client holds the lock');
+ok(defined poll_until(sub { $node->safe_psql('postgres', q{SELECT count(*) FROM zk_lock_blockers WHERE name = 'foreign'}) eq '1' }), 'a foreign client holds the lock');
 my $command = $node->safe_psql('postgres', q{SELECT command FROM zk_lock_blockers WHERE name = 'foreign'});
 is($command, q{SELECT public.zk_lock_break('foreign'::pg_catalog.text, '5 s'::pg_catalog.interval);}, 'nothing of what it says is in the command');
 # it can take a lock away, which is noticed
 $foreign->release;
-like($waiter->wait(20), qr/^\d+$/, 'when it leaves, the next one holds');
+like($waiter->wait, qr/^\d+$/, 'when it leaves, the next one holds');
 $zk->delete(lock_directory('foreign') . '/' . (contenders($zk, 'foreign'))[0]);
-ok(defined poll_until(sub { $waiter->query('SELECT 1') =~ /ZK001/ }, 10), 'a deleted node is a loss, and noticed');
+ok(defined poll_until(sub { $waiter->query('SELECT 1') =~ /ZK001/ }), 'a deleted node is a loss, and noticed');
 
 $_->quit foreach $waiter, $holder;
 $node->stop;

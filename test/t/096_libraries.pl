@@ -46,7 +46,7 @@ sub trouble { my ($server) = @_; return sql($server, 'SELECT trouble FROM zk_ses
 		my $offset = -s $node->logfile;
 		sql($node, "ALTER SYSTEM SET zklock.hosts = '$scheme://127.0.0.1:2379'");
 		$node->reload;
-		ok(defined poll_until(sub { log_since($node, $offset) =~ /parameter "zklock\.hosts" cannot be changed from ZooKeeper to etcd without restarting the server/ }, 10),
+		ok(defined poll_until(sub { log_since($node, $offset) =~ /parameter "zklock\.hosts" cannot be changed from ZooKeeper to etcd without restarting the server/ }),
 			"reload to $scheme: the log says that it needs a restart");
 		is(sql($node, 'SHOW zklock.hosts'), $hosts, "reload to $scheme: the setting stays");
 		is($holder->query('SHOW zklock.hosts'), $hosts, "reload to $scheme: in a backend that was there as well");
@@ -54,7 +54,7 @@ sub trouble { my ($server) = @_; return sql($server, 'SELECT trouble FROM zk_ses
 	my $offset = -s $node->logfile;
 	sql($node, "ALTER SYSTEM SET zklock.hosts = 'zookeeper://$hosts'");
 	$node->reload;
-	ok(defined poll_until(sub { sql($node, 'SHOW zklock.hosts') eq "zookeeper://$hosts" }, 10), 'the scheme of the same coordinator is taken');
+	ok(defined poll_until(sub { sql($node, 'SHOW zklock.hosts') eq "zookeeper://$hosts" }), 'the scheme of the same coordinator is taken');
 	is(sql($node, q{SELECT zk_lock_try_acquire('kept') IS NULL AND zk_lock_try_acquire('other') IS NOT NULL}), 't', 'and locks go on');
 	is(worker_of($node), $worker, 'with the same worker');
 	is($holder->query(q{SELECT zk_lock_is_held('kept')}), 't', 'and what was held is held');
@@ -89,7 +89,7 @@ sub trouble { my ($server) = @_; return sql($server, 'SELECT trouble FROM zk_ses
 	my $offset = -s $node->logfile;
 	sql($node, "ALTER SYSTEM SET zklock.hosts = '$hosts'");
 	$node->reload;
-	ok(defined poll_until(sub { log_since($node, $offset) =~ /cannot be changed from etcd to ZooKeeper without restarting/ }, 10), 'etcd: no way to ZooKeeper by a reload');
+	ok(defined poll_until(sub { log_since($node, $offset) =~ /cannot be changed from etcd to ZooKeeper without restarting/ }), 'etcd: no way to ZooKeeper by a reload');
 	$node->stop;
 }
 
@@ -113,7 +113,7 @@ SKIP:
 	$other->append_conf('postgresql.conf', 'exit_on_error = on');
 	$other->start;
 	sql($other, 'CREATE EXTENSION zklock');
-	ok(defined poll_until(sub { trouble($other) =~ /^library zklock_zookeeper cannot be loaded: is the package postgresql-\d+-zklock-zookeeper installed\?$/ }, 10), 'no library: zk_session says so')
+	ok(defined poll_until(sub { trouble($other) =~ /^library zklock_zookeeper cannot be loaded: is the package postgresql-\d+-zklock-zookeeper installed\?$/ }), 'no library: zk_session says so')
 	  or diag trouble($other);
 	like(log_since($other, 0), qr/LOG:.*cannot connect to ZooKeeper without the library "zklock_zookeeper".*DETAIL:.*zklock_zookeeper.*HINT:.*Install the package postgresql-\d+-zklock-zookeeper/s, 'no library: so does the log');
 	my $worker = worker_of($other);
@@ -144,7 +144,7 @@ END
 	# only the other coordinator's
 	$shell->("touch '$to/zklock_etcd.so'");
 	$other->reload;
-	ok(defined poll_until(sub { trouble($other) =~ m{only zklock_etcd is installed: .*zklock\.hosts = 'etcd://\Q$hosts\E'} }, 10),
+	ok(defined poll_until(sub { trouble($other) =~ m{only zklock_etcd is installed: .*zklock\.hosts = 'etcd://\Q$hosts\E'} }),
 		'only the other library: zk_session gives the line for it') or diag trouble($other);
 
 	# of another version: as when the files are replaced below a server that runs
@@ -161,7 +161,7 @@ END
 	close $fh;
 	is($shell->("cc -shared -fPIC -I'$include' -o '$to/zklock_zookeeper.so' '$dir/other.c'"), 0, 'a library of another version') or diag slurp_file("$dir/log");
 	$other->reload;
-	ok(defined poll_until(sub { trouble($other) eq 'zklock was upgraded since the server started: restart it' }, 10), 'another version: zk_session says what to do') or diag trouble($other);
+	ok(defined poll_until(sub { trouble($other) eq 'zklock was upgraded since the server started: restart it' }), 'another version: zk_session says what to do') or diag trouble($other);
 	ok(log_since($other, 0) =~ /library "zklock_zookeeper" does not match the version of zklock that the server has loaded/, 'another version: so does the log');
 
 	# and the right one

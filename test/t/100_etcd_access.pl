@@ -18,7 +18,7 @@ sub says
 {
 	my ($node, $pattern, $what) = @_;
 	my $text;
-	ok(defined poll_until(sub { ($text = trouble($node)) =~ $pattern }, 20), $what) or diag $text;
+	ok(defined poll_until(sub { ($text = trouble($node)) =~ $pattern }), $what) or diag $text;
 	return;
 }
 
@@ -42,11 +42,11 @@ sub says
 	$waiter->send(q{SELECT count(*) FROM zk_lock_queue('before')});
 	says($node, qr/set zklock\.credentials_file/, 'users switched on, and no credentials: the setting is named');
 	my $refused = sql($node, 'SELECT requests FROM zk_session');
-	poll_until(sub { 0 }, 2);
+	sleep 2;
 	cmp_ok(sql($node, 'SELECT requests FROM zk_session') - $refused, '<', 100, 'what is refused is not sent in a loop');
 	$etcd->disable_auth;
-	$waiter->wait(20);
-	ok(defined poll_until(sub { sql($node, q{SELECT coalesce(lease_left, '0') > '2 s' FROM zk_session}) eq 't' }, 20), 'switched off again: a lease');
+	$waiter->wait;
+	ok(defined poll_until(sub { sql($node, q{SELECT coalesce(lease_left, '0') > '2 s' FROM zk_session}) eq 't' }), 'switched off again: a lease');
 	$holder->query('SELECT zk_lock_release_all()');
 
 	$node->append_conf('postgresql.conf', "zklock.credentials_file = '$file'");
@@ -56,13 +56,13 @@ sub says
 	$waiter = ZkTest::Session->new($node);
 	my $token = $holder->query(q{SELECT zk_lock_acquire('kept')});
 	$waiter->send(q{SELECT zk_lock_acquire('kept')});
-	poll_until(sub { contenders($etcd, 'kept') == 2 }, 10) // die 'no waiter';
+	poll_until(sub { contenders($etcd, 'kept') == 2 }) // die 'no waiter';
 
 	# Now with credentials: nothing is lost.
 	$etcd->v3_ok('auth/enable', {});
 	$etcd->{root_password} = 'secret';
 	$etcd->authenticate;
-	poll_until(sub { 0 }, 7);    # longer than the lease, and than a token without use
+	sleep 7;    # longer than the lease, and than a token without use
 	is($holder->query(q{SELECT zk_fencing_token('kept')}), $token, 'users switched on: the lock is kept');
 	ok(!$waiter->answered, 'and waited for');
 	is($holder->query(q{SELECT zk_lock_acquire('another') > 0}), 't', 'and there are others');
@@ -79,7 +79,7 @@ sub says
 	$etcd->v3_ok('auth/user/changepw', { name => 'zk', password => 'second' });
 	says($node, qr/refuses the user in zklock\.credentials_file/, 'another password: said');
 	my $before = sql($node, 'SELECT requests FROM zk_session');
-	poll_until(sub { 0 }, 2);
+	sleep 2;
 	cmp_ok(sql($node, 'SELECT requests FROM zk_session') - $before, '<', 40, 'and no storm');
 	unlink $file;
 	PostgreSQL::Test::Utils::append_to_file($file, "zk:second\n");
@@ -87,7 +87,7 @@ sub says
 	wait_for_lease($node);
 	pass('the file has it: a lease');
 	$holder->query('SELECT zk_lock_release_all()');
-	like($waiter->wait(10) // '', qr/^\d+$/, 'and the waiter is granted');
+	like($waiter->wait // '', qr/^\d+$/, 'and the waiter is granted');
 
 	# No rights here.
 	unlink $file;
@@ -155,7 +155,7 @@ sub says
 	my $offset = -s $node->logfile;
 	$set->(ssl_ca_file => 'nothing.crt');
 	says($node, qr/zklock\.ssl_ca_file "nothing\.crt"/, 'a CA file that is not there: named');
-	poll_until(sub { 0 }, 3);
+	sleep 3;
 	is(scalar(() = log_since($node, $offset) =~ /zklock: no connection to etcd: .* zklock\.ssl_ca_file "nothing\.crt" could not be opened: No such file or directory$/mg), 1,
 		'and once in the log, with the reason');
 	POSIX::mkfifo("$dir/fifo", 0600) or die "mkfifo: $!";

@@ -29,29 +29,29 @@ sub answer
 	$holder->query(q{SELECT zk_lock_acquire('given back')});
 	my $waiter = ZkTest::Session->new($node);
 	$waiter->send(q{SELECT zk_lock_acquire('kept')});
-	poll_until(sub { contenders($etcd, 'kept') == 2 }, 10) // die 'no waiter';
+	poll_until(sub { contenders($etcd, 'kept') == 2 }) // die 'no waiter';
 
 	my $error;
-	poll_until(sub { $error = $etcd->v3('kv/put', { key => EtcdCli::b64('/x'), value => EtcdCli::b64('x' x 500_000) })->{error} }, 20);
+	poll_until(sub { $error = $etcd->v3('kv/put', { key => EtcdCli::b64('/x'), value => EtcdCli::b64('x' x 500_000) })->{error} });
 	like($error, qr/database space exceeded/, 'it is filled by others');
-	ok(defined poll_until(sub { sql($node, 'SELECT trouble FROM zk_session') =~ /NOSPACE.*compact it, defragment it, and disarm the alarm/ }, 20),
+	ok(defined poll_until(sub { sql($node, 'SELECT trouble FROM zk_session') =~ /NOSPACE.*compact it, defragment it, and disarm the alarm/ }),
 		'zk_session says so, and what to do');
 	like(answer($node, q{SELECT zk_lock_acquire('new', timeout => '2 s')}), qr/ERROR:  ZK003: .*database space exceeded/s,
 		'a new lock is refused, and the reason is said');
 	my $before = sql($node, 'SELECT requests FROM zk_session');
-	poll_until(sub { 0 }, 7);    # longer than the lease
+	sleep 7;    # longer than the lease
 	cmp_ok(sql($node, 'SELECT requests FROM zk_session') - $before, '<', 150, 'there is no storm');
 	is($holder->query(q{SELECT zk_fencing_token('kept')}), $token, 'what is held is held on, for longer than a lease lasts');
 	is($holder->query(q{SELECT zk_lock_release('given back')}), 't', 'and can be given back');
-	ok(defined nodes_become($etcd, 'given back', 0, 5), 'which takes its key away');
+	ok(defined nodes_become($etcd, 'given back', 0), 'which takes its key away');
 	is($holder->query(q{SELECT zk_lock_release('kept')}), 't', 'with somebody waiting, too');
-	like($waiter->wait(10) // '', qr/^\d+$/, 'who gets it, since he stood in the queue already');
+	like($waiter->wait // '', qr/^\d+$/, 'who gets it, since he stood in the queue already');
 
 	$etcd->compact;
 	$etcd->defrag(1);
 	$etcd->disarm;
-	ok(defined poll_until(sub { answer($node, q{SELECT zk_lock_try_acquire('new')}) =~ /^\d+$/ }, 20), 'compacted, defragmented, disarmed: there are locks again');
-	ok(defined poll_until(sub { sql($node, q{SELECT coalesce(trouble, '') FROM zk_session}) eq '' }, 30), 'and no trouble');
+	ok(defined poll_until(sub { answer($node, q{SELECT zk_lock_try_acquire('new')}) =~ /^\d+$/ }), 'compacted, defragmented, disarmed: there are locks again');
+	ok(defined poll_until(sub { sql($node, q{SELECT coalesce(trouble, '') FROM zk_session}) eq '' }), 'and no trouble');
 	$waiter->quit;
 	$holder->quit;
 	$node->stop('immediate');
@@ -69,16 +69,16 @@ SKIP:
 	my $etcd = coordinator(etcd => { quota => 80_000_000, name => 'filling' })->start;
 	my $node = zk_server('filling', $etcd);
 	my $trouble = sub { return sql($node, q{SELECT coalesce(trouble, '') FROM zk_session}) };
-	ok(defined poll_until(sub { sql($node, 'SELECT coordinator_version FROM zk_session') eq EtcdCluster::version() }, 5), 'zk_session says which version of etcd it is');
+	ok(defined poll_until(sub { sql($node, 'SELECT coordinator_version FROM zk_session') eq EtcdCluster::version() }), 'zk_session says which version of etcd it is');
 	debug_worker($node, 'set variable zkl_worker.coordinator->quota = 80000000') unless $says;
 	is($trouble->(), '', 'a small database is no trouble');
 	# its file may grow by 16 MB at a time
 	$etcd->put('/x', 'x' x 1_000_000) until $etcd->status(1)->{dbSize} > 60_000_000;
-	ok(defined poll_until(sub { $trouble->() =~ /^etcd's database uses (?:5[7-9]|[67]\d) MB of 76 MB.*: compact and defragment it$/ }, 20), 'one that has three quarters of its quota is') or diag $trouble->();
+	ok(defined poll_until(sub { $trouble->() =~ /^etcd's database uses (?:5[7-9]|[67]\d) MB of 76 MB.*: compact and defragment it$/ }), 'one that has three quarters of its quota is') or diag $trouble->();
 	like(answer($node, q{SELECT zk_lock_acquire('x')}), qr/^\d+$/, 'while locks can be had');
 	$etcd->compact;
 	$etcd->defrag(1);
-	ok(defined poll_until(sub { $trouble->() eq '' }, 40), 'compacted, and defragmented: the trouble is over');
+	ok(defined poll_until(sub { $trouble->() eq '' }), 'compacted, and defragmented: the trouble is over');
 	$node->stop('immediate');
 	$etcd->stop;
 }
@@ -95,7 +95,7 @@ SKIP:
 	my $token = $holder->query(q{SELECT zk_lock_acquire('x')});
 	my $waiter = ZkTest::Session->new($node);
 	$waiter->send(q{SELECT zk_lock_acquire('x')});
-	poll_until(sub { contenders($etcd, 'x') == 2 }, 10) // die 'no waiter';
+	poll_until(sub { contenders($etcd, 'x') == 2 }) // die 'no waiter';
 	foreach my $round (1 .. 3)
 	{
 		$etcd->put('/others', $_) foreach 1 .. 20;
@@ -109,18 +109,18 @@ SKIP:
 	}
 	# The holder is somebody else, whose deletion only a watch can tell.
 	$holder->query(q{SELECT zk_lock_release('x')});
-	like($waiter->wait(10) // '', qr/^\d+$/, 'then it goes on');
+	like($waiter->wait // '', qr/^\d+$/, 'then it goes on');
 	$waiter->query(q{SELECT zk_lock_release('x')});
 	my $foreign = hold_lock($etcd, 'x', 'somebody');
 	$waiter->send(q{SELECT zk_lock_acquire('x')});
-	poll_until(sub { $etcd->ls(lock_directory('x')) == 2 }, 10) // die 'no waiter';
+	poll_until(sub { $etcd->ls(lock_directory('x')) == 2 }) // die 'no waiter';
 	$etcd->proxy(1, 'cut');
 	$etcd->put('/others', $_) foreach 1 .. 20;
 	$etcd->compact;
 	$foreign->release;
 	$etcd->put('/others', $_) foreach 1 .. 20;
 	$etcd->compact;
-	like($waiter->wait(10) // '', qr/^\d+$/, 'a deletion that was compacted before the watch was there again is not missed');
+	like($waiter->wait // '', qr/^\d+$/, 'a deletion that was compacted before the watch was there again is not missed');
 	$_->quit foreach $holder, $waiter;
 	$_->stop('immediate') foreach $node, $holding;
 	$etcd->stop;
@@ -149,7 +149,7 @@ END
 		# one who waits looks at his queue as soon as he can, maybe before the session is looked at
 		my $waiter = ZkTest::Session->new($node);
 		$waiter->send(q{SELECT zk_lock_acquire('before')});
-		poll_until(sub { contenders($etcd, 'before') == 2 }, 10) // die 'no waiter';
+		poll_until(sub { contenders($etcd, 'before') == 2 }) // die 'no waiter';
 		my $file = PostgreSQL::Test::Utils::tempdir_short() . '/snapshot';
 		$etcd->save($file);
 		$etcd->put('/others', $_) foreach 1 .. 50;
@@ -161,9 +161,9 @@ END
 		wait_for_lease($node);
 		like($holder->query(qq{SELECT zk_lock_is_held('$_')}) // '', qr/^(?:f|.*ZK001)/s, "$what: the lock of $_ the snapshot is lost") foreach qw(before after);
 		$holder->query('SELECT zk_lock_release_all()');
-		like($waiter->wait(30) // '', qr/^\d+$/, "$what: who waits gets his turn");
+		like($waiter->wait // '', qr/^\d+$/, "$what: who waits gets his turn");
 		$waiter->query('SELECT zk_lock_release_all()');
-		ok(defined poll_until(sub { contenders($etcd, 'before') == 0 }, 20), "$what: no key of before is left");
+		ok(defined poll_until(sub { contenders($etcd, 'before') == 0 }), "$what: no key of before is left");
 		like(slurp_file($node->logfile, $offset), qr/ended, 2 held locks are lost/, "$what: and the log says so");
 		my $answer = answer($node, $write);
 		if (@$flags)

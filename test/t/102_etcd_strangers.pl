@@ -49,7 +49,7 @@ sub free_port { return IO::Socket::INET->new(Listen => 1, LocalAddr => '127.0.0.
 sub answers
 {
 	my ($port) = @_;
-	poll_until(sub { IO::Socket::INET->new(PeerAddr => "127.0.0.1:$port") }, 30) // die 'nothing listens: ' . slurp_file("$dir/log");
+	poll_until(sub { IO::Socket::INET->new(PeerAddr => "127.0.0.1:$port") }) // die 'nothing listens: ' . slurp_file("$dir/log");
 	return $port;
 }
 
@@ -63,14 +63,14 @@ sub check
 	$node->append_conf('postgresql.conf', "zklock.hosts = '$scheme://$address'\n" . ($opt{conf} // ''));
 	$node->restart;
 	my $text;
-	ok(defined poll_until(sub { ($text = trouble()) =~ $pattern }, 20), "$what: said") or diag $text;
+	ok(defined poll_until(sub { ($text = trouble()) =~ $pattern }), "$what: said") or diag $text;
 	my $before = sql($node, 'SELECT requests + connects FROM zk_session');
-	poll_until(sub { 0 }, 2);
+	sleep 2;
 	cmp_ok(sql($node, 'SELECT requests + connects FROM zk_session') - $before, '<', 20, "$what: no storm");
 	return if $scheme ne 'etcd';
 	$node->append_conf('postgresql.conf', "zklock.hosts = 'etcd://$address,$good'");
 	$node->reload;
-	ok(eval { wait_for_lease($node, 30); 1 }, "$what: the good member beside it is found") or diag $@;
+	ok(eval { wait_for_lease($node); 1 }, "$what: the good member beside it is found") or diag $@;
 	return;
 }
 
@@ -124,11 +124,11 @@ END
 	my $worker = worker_of($node);
 	my $ticks = sub { my @f = split ' ', slurp_file("/proc/$worker/stat") =~ s/^.*\) //sr; return $f[11] + $f[12]; };
 	my $before = $ticks->();
-	poll_until(sub { 0 }, 2);
+	sleep 2;
 	cmp_ok(($ticks->() - $before) / POSIX::sysconf(POSIX::_SC_CLK_TCK()), '<', 0.5, 'a TLS handshake that stops half way: the worker sleeps meanwhile');
 	$node->append_conf('postgresql.conf', "zklock.hosts = 'etcds://127.0.0.1:$port,$member'");
 	$node->reload;
-	ok(eval { wait_for_lease($node, 30); 1 }, 'a TLS handshake that stops half way: the good member beside it is found') or diag $@;
+	ok(eval { wait_for_lease($node); 1 }, 'a TLS handshake that stops half way: the good member beside it is found') or diag $@;
 
 	# The good one breaks off, and the other one is next. It has a quarter of the timeout, and then the good one is asked
 	# again: a lock is kept, and who asks for one has it as soon as that.
@@ -138,12 +138,12 @@ END
 	$tls->proxy(1, 'cut');
 	my $time = qr/(\d+):(\d+):([\d.]+) \S+ [^\[\n]*\[\d+\] LOG:[^\n]*/;
 	my $times = qr/${time}connection to etcd lost.*?\n\S+ ${time}connected again/s;
-	ok(defined poll_until(sub { slurp_file($node->logfile, $offset) =~ $times }, 30), 'a TLS handshake that stops half way: it is next, and left');
+	ok(defined poll_until(sub { slurp_file($node->logfile, $offset) =~ $times }), 'a TLS handshake that stops half way: it is next, and left');
 	my @at = slurp_file($node->logfile, $offset) =~ $times;
 	my $away = ((($at[3] - $at[0]) * 60 + $at[4] - $at[1]) * 60 + $at[5] - $at[2] + 86400) % 86400;
 	cmp_ok($away, '>=', 2, 'a TLS handshake that stops half way: it had its time');
 	cmp_ok($away, '<', 5, 'a TLS handshake that stops half way: and not twice');
-	like($node->safe_psql('postgres', q{SELECT zk_lock_acquire('another', timeout => '5 s')}), qr/^\d+$/, 'a TLS handshake that stops half way: who asks for a lock gets it');
+	like($node->safe_psql('postgres', q{SELECT zk_lock_acquire('another')}), qr/^\d+$/, 'a TLS handshake that stops half way: who asks for a lock gets it');
 	is($holder->query(q{SELECT zk_fencing_token('through')}), $token, 'a TLS handshake that stops half way: who has one keeps it');
 	is(sql($node, 'SELECT lapses FROM zk_session'), $lapses, 'a TLS handshake that stops half way: the lease did not lapse');
 	$holder->quit;
@@ -177,10 +177,10 @@ END
 	my $offset = -s $node->logfile;
 	$node->append_conf('postgresql.conf', "zklock.hosts = 'etcd://$address'");
 	$node->reload;
-	ok(defined poll_until(sub { slurp_file($node->logfile, $offset) =~ /A different etcd cluster is responding/ }, 20), 'a member of another cluster: the log says so');
+	ok(defined poll_until(sub { slurp_file($node->logfile, $offset) =~ /A different etcd cluster is responding/ }), 'a member of another cluster: the log says so');
 	like($holder->query(q{SELECT zk_lock_acquire('there')}), qr/ZK001/, 'and what was held here is lost');
 	$holder->query('SELECT zk_lock_release_all()');
-	ok(defined nodes_become($etcd, 'here', 0, 20), 'and its key does not stay');
+	ok(defined nodes_become($etcd, 'here', 0), 'and its key does not stay');
 	$node->append_conf('postgresql.conf', "zklock.hosts = 'etcd://$good'");
 	$node->restart;
 	$other->stop;
@@ -190,12 +190,12 @@ END
 	serve('etcd', 'grpc-proxy', 'start', "--endpoints=$good", "--listen-addr=127.0.0.1:$port");
 	$node->append_conf('postgresql.conf', "zklock.hosts = 'etcd://127.0.0.1:" . answers($port) . "'");
 	$node->restart;
-	# not supported: it may serve or not, and nobody must hold what somebody else has
+	# This is not supported. The proxy does grant locks, so they must exclude other holders.
 	my $direct = zk_server('b', $etcd);
 	my $one = ZkTest::Session->new($node);
 	my $two = ZkTest::Session->new($direct);
-	my ($first, $second) = map { $_->query(q{SELECT zk_lock_acquire('by proxy', timeout => '3 s')}) } $one, $two;
-	like($second, $first =~ /^\d+$/ ? qr/55P03/ : qr/^\d+$/, 'by way of grpc-proxy: one holder at most');
+	like($one->query(q{SELECT zk_lock_acquire('by proxy')}), qr/^\d+$/, 'by way of grpc-proxy: a lock is granted');
+	like($two->query(q{SELECT zk_lock_acquire('by proxy', timeout => '3 s')}), qr/55P03/, 'by way of grpc-proxy: one holder at most');
 	$_->quit foreach $one, $two;
 	$direct->stop('immediate');
 	$node->append_conf('postgresql.conf', "zklock.hosts = 'etcd://$good'");
@@ -221,7 +221,7 @@ END
 	my %more = (scheme => 'etcds', conf => "zklock.ssl_ca_file = '$dir/ca.crt'");
 	# openssl makes none that was over before it began
 	my $expired = $certificate->('expired', 'IP:127.0.0.1', '-days', 0);
-	poll_until(sub { system("openssl x509 -checkend 0 -noout -in $dir/expired.crt >>$dir/log") != 0 }, 5) // die 'it does not expire';
+	poll_until(sub { system("openssl x509 -checkend 0 -noout -in $dir/expired.crt >>$dir/log") != 0 }) // die 'it does not expire';
 	check('an expired certificate', $expired, qr/certificate was not accepted: certificate has expired/, %more);
 	check('a certificate for another address', $certificate->('elsewhere', 'IP:127.0.0.2,DNS:localhost'), qr/certificate was not accepted: .*mismatch/, %more);
 	# the handshake passes, and then openssl does not speak HTTP/2

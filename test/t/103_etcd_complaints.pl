@@ -1,5 +1,7 @@
 # What people complain of in lock clients of etcd, as far as no other test has it (test/known-failures.md has the
 # list).
+#
+# This file runs alone: it checks the limits for a lost event and a change of leader.
 
 use strict;
 use warnings;
@@ -23,14 +25,14 @@ sub wait_behind
 	my ($lock, $mode) = @_;
 	my $foreign = hold_lock($etcd, $lock, 'another client');
 	$session->send("SELECT zk_lock_acquire('$lock', '$mode')");
-	poll_until(sub { $etcd->ls(lock_directory($lock)) == 2 }, 10) // die 'no waiter';
+	poll_until(sub { $etcd->ls(lock_directory($lock)) == 2 }) // die 'no waiter';
 	return $foreign;
 }
 
 sub takes
 {
 	my $since = time;
-	my $answer = $session->wait(60) // '';
+	my $answer = $session->wait // '';
 	return ($answer, time - $since);
 }
 
@@ -107,7 +109,7 @@ foreach my $mode (qw(exclusive read write))
 	my $holder = ZkTest::Session->new($dead);
 	$holder->query(q{SELECT zk_lock_acquire('of the dead')});
 	$session->send(q{SELECT zk_lock_acquire('of the dead')});
-	poll_until(sub { contenders($etcd, 'of the dead') == 2 }, 10) // die 'no waiter';
+	poll_until(sub { contenders($etcd, 'of the dead') == 2 }) // die 'no waiter';
 	$dead->stop('immediate');
 	my $since = time;
 	foreach (1 .. 2)

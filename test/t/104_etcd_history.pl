@@ -37,12 +37,12 @@ sub pass_hours
 sub looks
 {
 	my ($old) = @_;
-	return defined poll_until(sub { my $new = pass_hours(0); $new != 0 && $new != $old }, 60);
+	return defined poll_until(sub { my $new = pass_hours(0); $new != 0 && $new != $old });
 }
 
 sub warnings_logged { my $n = () = slurp_file($node->logfile) =~ /$warning/g; return $n; }
 
-ok(defined poll_until(sub { pass_hours(0) != 0 }, 40), 'a revision is remembered');
+ok(defined poll_until(sub { pass_hours(0) != 0 }), 'a revision is remembered');
 cmp_ok(make_history(), '>=', 1000, 'so much history that it matters');
 
 # before the hours pass: then the worker may ask at any moment

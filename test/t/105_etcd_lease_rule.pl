@@ -51,7 +51,7 @@ sub lead
 	my $waiter = ZkTest::Session->new($waiting);
 	$holder->query("BEGIN; SELECT zk_xact_lock_acquire('$lock')") =~ /^\d+$/ or die 'no lock';
 	$waiter->send("SELECT zk_lock_acquire('$lock', timeout => '10 min')");
-	poll_until(sub { contenders($cluster, $lock) == 2 }, 10) // die 'no waiter';
+	poll_until(sub { contenders($cluster, $lock) == 2 }) // die 'no waiter';
 	$holder->send('SELECT pg_sleep(600)');
 	$cause->();
 	my ($known, $granted);
@@ -81,7 +81,7 @@ sub write_by_way_of
 		{
 			$done++ unless defined $etcd->v3('kv/put', { key => EtcdCli::b64('/others') }, node => $member, timeout => 1)->{error};
 		}
-		poll_until(sub { 0 }, 0.1);
+		Time::HiRes::sleep(0.1);
 	}
 	return $done;
 }
@@ -103,7 +103,7 @@ $events{TERM} = sub {
 	like($token, qr/^\d+$/, 'former leader: a lock');
 	like($worker->query(q{BEGIN; SELECT zk_xact_lock_acquire('kept too')}), qr/^\d+$/, 'and a transaction with one');
 	$waiter->send(q{SELECT zk_lock_acquire('kept', timeout => '10 min')});
-	poll_until(sub { contenders($etcd, 'kept') == 2 }, 10) // die 'no waiter';
+	poll_until(sub { contenders($etcd, 'kept') == 2 }) // die 'no waiter';
 
 	$etcd->move_leader($leader);
 	$etcd->freeze_disk($leader);
@@ -132,7 +132,7 @@ $events{CONFIRM} = $events{RANGE} = sub {
 			{
 				my $before = session_of($etcd, $node->name);
 				$etcd->move_leader($leader);
-				poll_until(sub { session_of($etcd, $node->name) ne $before }, 30) // die 'no other lease';
+				poll_until(sub { session_of($etcd, $node->name) ne $before }) // die 'no other lease';
 			}
 			# a hash is taken when all is on the disk: reads wait for what is not there yet
 			$etcd->v3_ok('maintenance/hash', {}, node => $leader);
@@ -155,9 +155,9 @@ $events{STAMP} = sub {
 			$etcd->proxy($member, 'delay_answers', 5000);
 			# two beats with it
 			my $until = sql($node, 'SELECT now() + lease_left FROM zk_session');
-			poll_until(sub { sql($node, "SELECT now() + lease_left > '$until'::timestamptz + interval '5 s' FROM zk_session") eq 't' }, 60) // die 'no beats';
+			poll_until(sub { sql($node, "SELECT now() + lease_left > '$until'::timestamptz + interval '5 s' FROM zk_session") eq 't' }) // die 'no beats';
 			$etcd->proxy($member, 'freeze_at', 'heartbeat');
-			poll_until(sub { $etcd->proxy($member, 'status') =~ /^(?:ok )?freeze / }, 60) // die 'no heartbeat';
+			poll_until(sub { $etcd->proxy($member, 'status') =~ /^(?:ok )?freeze / }) // die 'no heartbeat';
 		});
 	$etcd->proxy($member, 'delay', 0);
 	$etcd->proxy($member, 'pass');
@@ -174,7 +174,7 @@ $events{ASKED} = sub {
 	shut_out($cluster, 1, 2);
 	my $before = session_of($cluster, $node->name);
 	$cluster->move_leader($cluster->leader == 1 ? 2 : 1);
-	poll_until(sub { (session_of($cluster, $node->name) // $before) ne $before }, 30) // die 'no other lease';
+	poll_until(sub { (session_of($cluster, $node->name) // $before) ne $before }) // die 'no other lease';
 	wait_for_lease($node);
 	lead($node, $cluster, [ 1, 2 ], 'an answer with another TTL', sub { $cluster->proxy(3, 'freeze') });
 	$cluster->stop;
@@ -194,7 +194,7 @@ $events{FENCE} = sub {
 
 	$etcd->proxy($member, 'hold_at', 'move');
 	$etcd->move_leader($leader);
-	poll_until(sub { $etcd->proxy($member, 'status') =~ /^(?:ok )?freeze / }, 60) // die 'no move';
+	poll_until(sub { $etcd->proxy($member, 'status') =~ /^(?:ok )?freeze / }) // die 'no move';
 	my $lost = session_of($etcd, $node->name);
 	isnt($lost, $lease, 'late move: with another leader the member key is on another lease');
 	is($lease_of_key->(), $lease, 'and the lock is about to follow');
@@ -207,7 +207,7 @@ $events{FENCE} = sub {
 	$etcd->proxy($member, $_) foreach 'pass', 'hang_up', 'refuse';
 	$etcd->wait_for_quorum;
 	$etcd->proxy($first, 'accept');
-	poll_until(sub { my $l = $lease_of_key->(); $l ne $lease && $l ne $lost && $l ne 'none' }, 60) // die 'not moved';
+	poll_until(sub { my $l = $lease_of_key->(); $l ne $lease && $l ne $lost && $l ne 'none' }) // die 'not moved';
 	$etcd->thaw_node($leader);
 	my $late = poll_until(sub { $lease_of_key->() =~ /^(?:$lost|none)$/ }, 4);
 	is($late, undef, 'by way of another member it does; the first leader wakes: it stays where it is');
@@ -228,10 +228,10 @@ $events{BUMP} = sub {
 	$session->query(q{SELECT zk_lock_release('late') FROM zk_lock_acquire('late')});
 	my $leader = $etcd->leader;
 	$etcd->isolate($member);
-	like($session->query(q{SELECT zk_lock_acquire('late', timeout => '20 s')}, 30), qr/^\d+$/,
+	like($session->query(q{SELECT zk_lock_acquire('late', timeout => '20 s')}), qr/^\d+$/,
 		'late creation: the member is cut off, and the lock comes by way of another one');
 	is($session->query(q{SELECT zk_lock_release('late')}), 't', 'and is given back');
-	ok(defined nodes_become($etcd, 'late', 0, 10), 'its key is gone');
+	ok(defined nodes_become($etcd, 'late', 0), 'its key is gone');
 	$etcd->rejoin($member);
 	is(poll_until(sub { contenders($etcd, 'late') > 0 }, 5), undef, 'what was on its way arrives: the key stays away');
 	$node->stop('immediate');
@@ -251,11 +251,11 @@ $events{KV_LEASE} = sub {
 
 	$etcd->proxy($member, 'delay', 300);
 	$etcd->move_leader($leader);
-	poll_until(sub { session_of($etcd, $node->name) ne $lease }, 30) // die 'no other lease';
+	poll_until(sub { session_of($etcd, $node->name) ne $lease }) // die 'no other lease';
 	$etcd->proxy($member, 'cut');
 	is($etcd->stat($key)->{ephemeralOwner}, $lease, 'half a move: the connection breaks when the lock is on the old lease yet');
 	$etcd->proxy($member, 'delay', 0);
-	ok(defined poll_until($is_over, 60), 'that lease is over');
+	ok(defined poll_until($is_over), 'that lease is over');
 	is($holder->query(q{SELECT zk_fencing_token('left behind')}), $token, 'the lock is kept');
 	unlike(slurp_file($node->logfile), qr/lapsed|is lost| ended, /, 'no lapse, no loss');
 	$node->stop('immediate');
@@ -266,7 +266,7 @@ $events{KV_LEASE} = sub {
 sub lose_unheard
 {
 	my ($member, $lock) = @_;
-	poll_until(sub { contenders($etcd, $lock) == 2 }, 10) // die 'no waiter';
+	poll_until(sub { contenders($etcd, $lock) == 2 }) // die 'no waiter';
 	my (undef, $own) = queue($etcd, $lock);
 	my $behind = hold_lock($etcd, $lock);
 
@@ -280,7 +280,7 @@ sub lose_unheard
 	};
 	$etcd->proxy($member, 'drop_events');
 	# as soon as it watches its key
-	poll_until(sub { $is_lost->(1, sub { $etcd->set($key, 'touched') }) }, 30) // die 'no watch';
+	poll_until(sub { $is_lost->(1, sub { $etcd->set($key, 'touched') }) }) // die 'no watch';
 	ok($is_lost->(10, sub { $etcd->delete($key) }), 'lost event: a waiter does not hear that its key is gone');
 	$etcd->proxy($member, 'pass');
 	return $behind;
@@ -296,11 +296,11 @@ $events{LOOK} = sub {
 	$waiter->send(q{SELECT zk_lock_acquire('looked at', timeout => '10 min')});
 	my $behind = lose_unheard($member, 'looked at');
 	ok($ahead->release, 'the one before it goes');
-	poll_until(sub { $waiter->answered || contenders($etcd, 'looked at') == 2 }, 10) // die 'nothing happens';
+	poll_until(sub { $waiter->answered || contenders($etcd, 'looked at') == 2 }) // die 'nothing happens';
 	ok(!$waiter->answered, 'and it does not take the lock of the one behind it');
 	is((queue($etcd, 'looked at'))[0], $behind->{path} =~ s{^.*/}{}r, 'who has it now');
 	ok($behind->release, 'and gives it back');
-	like($waiter->wait(10) // '', qr/^\d+$/, 'then it is its turn');
+	like($waiter->wait // '', qr/^\d+$/, 'then it is its turn');
 	$node->stop('immediate');
 };
 
@@ -314,7 +314,7 @@ $events{HEIR} = sub {
 	$heir->send(q{BEGIN; SELECT zk_xact_lock_acquire('inherited', timeout => '10 min'); SELECT pg_sleep(600)});
 	my $behind = lose_unheard($member, 'inherited');
 	is($holder->query(q{SELECT zk_lock_release('inherited')}), 't', 'the one before it goes');
-	like($heir->wait(10) // '', qr/ZK001/, 'and whose key is gone does not keep the lock');
+	like($heir->wait // '', qr/ZK001/, 'and whose key is gone does not keep the lock');
 	is((queue($etcd, 'inherited'))[0], $behind->{path} =~ s{^.*/}{}r, 'which is of the one behind it');
 	ok($behind->release, 'and is given back');
 	$node->stop('immediate');

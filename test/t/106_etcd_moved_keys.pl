@@ -47,7 +47,7 @@ foreach my $changes (1, 2)
 	$etcd->move_leader(($etcd->followers)[0]);
 	if ($changes == 2)
 	{
-		poll_until(sub { (session_of($etcd, 'a') // $before) ne $before }, 30) // die 'no other lease';
+		poll_until(sub { (session_of($etcd, 'a') // $before) ne $before }) // die 'no other lease';
 		$before = session_of($etcd, 'a');
 		$etcd->move_leader(($etcd->followers)[0]);
 	}
@@ -58,16 +58,16 @@ foreach my $changes (1, 2)
 				return 0 if $lease eq $before;
 				$count = leases();
 				return ($count->{$lease} // 0) == $locks;
-			}, 30),
+			}),
 		"$changes change(s) of leader: all are on another lease") or diag explain $count;
 	my $replacements = sql($node, 'SELECT lease_replacements FROM zk_session') - $replaced;
 	ok($replacements >= 1 && $replacements <= $changes + 1, "zk_session counts it: $replacements");
 	diag sprintf '%d keys, %d change(s) of leader: moved within %.1f s', $locks, $changes, time - $since;
 	unlike(slurp_file($node->logfile, $offset), $changes == 1 ? qr/lapsed|is lost| ended, / : qr/is lost| ended, /,
 		$changes == 1 ? 'no lapse, no loss' : 'no loss');
-	is($session->query(sprintf(q{SELECT count(*) FROM generate_series(1, %d) i WHERE zk_lock_is_held('moved/n' || i)}, $locks), 60), $locks, 'all are held');
+	is($session->query(sprintf(q{SELECT count(*) FROM generate_series(1, %d) i WHERE zk_lock_is_held('moved/n' || i)}, $locks)), $locks, 'all are held');
 }
 is($session->query('SELECT zk_lock_release_all()', 300), $locks, 'all are given back');
-is(nodes_left($etcd, 60), 0, 'no key is left');
+is(nodes_left($etcd, $PostgreSQL::Test::Utils::timeout_default), 0, 'no key is left');
 $node->stop;
 done_testing();

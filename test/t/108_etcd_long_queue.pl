@@ -43,7 +43,7 @@ my $before = sent();
 foreach my $n (0 .. WAITERS - 1)
 {
 	$waiters[$n]->send(q{SELECT zk_lock_acquire('long')});
-	poll_until(sub { $observer->query(q{SELECT count(*) FROM zk_locks WHERE name = 'long' AND ahead IS NOT NULL}) > $n }, 10) // die 'no waiter';
+	poll_until(sub { $observer->query(q{SELECT count(*) FROM zk_locks WHERE name = 'long' AND ahead IS NOT NULL}) > $n }) // die 'no waiter';
 }
 my $cost = sent() - $before;
 is(ahead(), expected(STRANGERS), 'each knows how many are before it');
@@ -53,7 +53,7 @@ cmp_ok($cost, '<', 3 * LIST, WAITERS . " waiters have come to a queue of @{[ STR
 # Half of them leave, without anybody who waits for one of these.
 $etcd->v3_ok('kv/deleterange', { key => EtcdCli::b64("$directory/stranger-00000"), range_end => EtcdCli::b64(sprintf '%s/stranger-%05d', $directory, STRANGERS / 2) });
 $before = sent();
-ok(defined poll_until(sub { ahead() eq expected(STRANGERS / 2) }, 20), 'half of them leave: all who wait see that within 15 seconds') or diag ahead();
+ok(defined poll_until(sub { ahead() eq expected(STRANGERS / 2) }), 'half of them leave: all who wait see that') or diag ahead();
 $cost = sent() - $before;
 cmp_ok($cost, '<', 3 * LIST, "for $cost bytes");
 
@@ -62,7 +62,7 @@ $etcd->v3_ok('kv/deleterange', { key => EtcdCli::b64("$directory/stranger-"), ra
 my $served = 0;
 foreach my $waiter (@waiters)
 {
-	last unless ($waiter->wait(10) // 'nothing') =~ /^\d+$/ && !grep { $_->answered } @waiters[ $served + 1 .. $#waiters ];
+	last unless ($waiter->wait(BEFORE_RECHECK) // 'nothing') =~ /^\d+$/ && !grep { $_->answered } @waiters[ $served + 1 .. $#waiters ];
 	$waiter->query(q{SELECT zk_lock_release('long')});
 	$served++;
 }

@@ -25,7 +25,7 @@ sub names_since
 	my ($output, %names) = ('');
 	$etcd->put("${prefix}end", '');
 	my $watch = start([ 'etcdctl', "--endpoints=$endpoint", 'watch', '--prefix', '--rev', $revision + 1, $prefix ], '<', \undef, '>', \$output, '2>&1');
-	poll_until(sub { $watch->pump_nb; $output =~ /^\Q${prefix}\Eend$/m }, 60) // die "etcdctl watch: $output";
+	poll_until(sub { $watch->pump_nb; $output =~ /^\Q${prefix}\Eend$/m }) // die "etcdctl watch: $output";
 	$watch->kill_kill;
 	$names{$1}++ while $output =~ /^PUT\n(\Q$prefix\E.*)$/mg;
 	delete $names{"${prefix}end"};
@@ -40,7 +40,7 @@ foreach my $backends (1, BACKENDS)
 	my $before = $etcd->revision;
 	$_->send(sprintf q{DO $$ BEGIN FOR i IN 1 .. %d LOOP PERFORM zk_lock_acquire('%s'); PERFORM zk_lock_release('%s'); END LOOP; END $$}, CYCLES / $backends, $lock, $lock)
 	  foreach @sessions;
-	is(join('', map { $_->wait(120) // 'no answer' } @sessions), '', "$backends backend(s): " . CYCLES . ' cycles');
+	is(join('', map { $_->wait // 'no answer' } @sessions), '', "$backends backend(s): " . CYCLES . ' cycles');
 	my $revisions = $etcd->revision - $before;
 	my $names = names_since($before, lock_directory($lock) . '/');
 	my $puts = 0;

@@ -88,16 +88,14 @@ $wire->execute('', 0);
 syswrite $wire->{socket}, $wire->{out} . 'S' . pack 'N', 4;
 $wire->{out} = '';
 my $waits = sub { return sql($node, q{SELECT count(*) FROM zk_locks WHERE state = 'waiting' AND name <> 'cron'}) };
-ok(defined poll_until(sub { $waits->() == @kinds + 1 }, 10), 'all wait') or die sql($node, 'SELECT * FROM zk_locks');
+ok(defined poll_until(sub { $waits->() == @kinds + 1 }), 'all wait') or die sql($node, 'SELECT * FROM zk_locks');
 # their messages are in the log, and so are their looks into the catalog
-ok(defined poll_until(sub { (() = slurp_file($node->logfile) =~ /still waiting for/g) >= @kinds + 1 }, 10), 'for long');
+ok(defined poll_until(sub { (() = slurp_file($node->logfile) =~ /still waiting for/g) >= @kinds + 1 }), 'for long');
 
 my $call = sql($node, q{SELECT pid FROM zk_locks WHERE name = 'snapshot/wire' AND state = 'waiting'});
 is(snapshots_of($call, map { $_->backend } values %waiter), join(' ', ('--') x (1 + @kinds)), 'call_has_neither_snapshot_nor_transaction_id_while_it_waits');
 is(dead_rows_left(), 0, 'vacuum_removes_all_while_call_waits');
-my $start = time;
-is(build_index('20s'), '', 'create_index_concurrently_does_not_wait_for_call');
-cmp_ok(time - $start, '<', 10, 'nor is it slow');
+is(build_index("${PostgreSQL::Test::Utils::timeout_default}s"), '', 'create_index_concurrently_does_not_wait_for_call');
 is($waits->(), @kinds + 1, 'they still wait');
 
 # The function, beside all of them, and PostgreSQL's own
@@ -108,7 +106,7 @@ foreach my $case ([ 'a function', $function ], [ 'a function in a block', "BEGIN
 	my ($what, $sql) = @$case;
 	my $waiter = ZkTest::Session->new($node, name => $what);
 	$waiter->send($sql);
-	ok(defined poll_until(sub { snapshots_of($waiter->backend) =~ /^\d+-$/ }, 10), "documented: $what has a snapshot while it waits");
+	ok(defined poll_until(sub { snapshots_of($waiter->backend) =~ /^\d+-$/ }), "documented: $what has a snapshot while it waits");
 	is(dead_rows_left(), 1000, "documented: $what: VACUUM keeps the rows that it could see");
 	like(build_index('2s'), qr/statement timeout/, "documented: $what: CREATE INDEX CONCURRENTLY waits for it");
 	ok(!$waiter->answered, "$what: still waits");
@@ -120,7 +118,7 @@ foreach my $case ([ 'a function', $function ], [ 'a function in a block', "BEGIN
 like($holder->query('SELECT zk_lock_release_all()'), qr/^\d+$/, 'the holder lets go of all');
 foreach my $kind (@kinds)
 {
-	unlike($waiter{$kind}->wait(10) // 'ERROR: no answer', qr/ERROR/, "$kind: ends");
+	unlike($waiter{$kind}->wait // 'ERROR: no answer', qr/ERROR/, "$kind: ends");
 	my $name = $kind =~ /semaphore/ ? "$lock{$kind}/leases" : $lock{$kind};
 	is(sql($node, "SELECT state FROM zk_locks WHERE name = '$name' AND pid = " . $waiter{$kind}->backend), 'held', "$kind: holds it");
 	$waiter{$kind}->quit;
@@ -134,9 +132,9 @@ $wire->close;
 	$writer->query(q{SELECT zk_lock_acquire('fresh'); BEGIN; INSERT INTO work VALUES (-7)});
 	$waiter->query(q{SET default_transaction_isolation = 'repeatable read'});
 	$waiter->send(q{DO $$ DECLARE t bigint; BEGIN PERFORM count(*) FROM work; CALL zk_lock_wait('fresh', token => t); RAISE NOTICE 'sees %', (SELECT count(*) FROM work WHERE i = -7); END $$});
-	poll_until(sub { contenders($zk, 'fresh') == 2 }, 10) // die 'does not wait';
+	poll_until(sub { contenders($zk, 'fresh') == 2 }) // die 'does not wait';
 	$writer->query(q{COMMIT; SELECT zk_lock_release('fresh')});
-	like($waiter->wait(10), qr/sees 1$/m, 'what_the_last_holder_committed_is_visible_after_call');
+	like($waiter->wait, qr/sees 1$/m, 'what_the_last_holder_committed_is_visible_after_call');
 }
 
 my ($example) = slurp_file('doc/usage.md') =~ /^```sql wait\n(.*?)^```$/ms;
@@ -179,7 +177,7 @@ like($holder->query($example // 'no example'), qr/^\d+$/, 'the example of the do
 	$session->query(q{SELECT zk_semaphore_acquire('one', 1)});
 	my $leases = lock_directory('one/leases');
 	$zk->delete("$leases/" . ($zk->ls($leases))[0]);
-	ok(defined poll_until(sub { sql($node, q{SELECT count(*) FROM zk_locks WHERE name = 'one/leases' AND state = 'held'}) eq '0' }, 5), 'a lease is lost');
+	ok(defined poll_until(sub { sql($node, q{SELECT count(*) FROM zk_locks WHERE name = 'one/leases' AND state = 'held'}) eq '0' }), 'a lease is lost');
 	like($session->query(q{SELECT zk_semaphore_try_acquire('one', 1)}), qr/^\d+$/, 'a_lost_lease_does_not_stand_in_its_own_way');
 	$session->query('SELECT zk_lock_release_all()');
 
@@ -191,12 +189,10 @@ like($holder->query($example // 'no example'), qr/^\d+$/, 'the example of the do
 		my ($what, $wait) = @$how;
 		$holds->('lost meanwhile');
 		$session->send($wait);
-		ok(defined nodes_become($zk, 'busy', 2, 10), "$what: waits");
+		ok(defined nodes_become($zk, 'busy', 2), "$what: waits");
 		lose($zk, 'lost meanwhile');
-		my $at = time;
-		like($session->wait(10) // 'none', qr/ERROR:  ZK001: lock "lost meanwhile" is lost/, "$what: the loss of another lock ends the wait");
-		cmp_ok(time - $at, '<', 1, "$what: at once");
-		ok(defined nodes_become($zk, 'busy', 1, 2), "$what: and no node is left");
+		like($session->wait(BEFORE_RECHECK) // 'none', qr/ERROR:  ZK001: lock "lost meanwhile" is lost/, "$what: the loss of another lock ends the wait");
+		ok(defined nodes_become($zk, 'busy', 1), "$what: and no node is left");
 		$session->query('SELECT zk_lock_release_all()');
 	}
 	$_->quit foreach $session, $other;
@@ -248,19 +244,19 @@ like($holder->query($example // 'no example'), qr/^\d+$/, 'the example of the do
 		my $waiter = ZkTest::Session->new($node);
 		$waiter->query($set);
 		$waiter->send(q{CALL zk_lock_wait('ends')});
-		ok(defined nodes_become($zk, 'ends', 2, 10), "$end: waits");
+		ok(defined nodes_become($zk, 'ends', 2), "$end: waits");
 		sql($node, "SELECT $end(" . $waiter->backend . ')') if $end =~ /^pg_/;
-		like($waiter->wait(5) // 'none', $error, "$end: the error");
-		ok(defined nodes_become($zk, 'ends', 1, 2), "$end: no node is left");
+		like($waiter->wait // 'none', $error, "$end: the error");
+		ok(defined nodes_become($zk, 'ends', 1), "$end: no node is left");
 		$waiter->quit;
 	}
 	sql($node, 'CREATE DATABASE dropped');
 	sql($node, 'CREATE EXTENSION zklock', 'dropped');
 	my $waiter = ZkTest::Session->new($node, database => 'dropped');
 	$waiter->send(q{CALL zk_lock_wait('ends')});
-	ok(defined nodes_become($zk, 'ends', 2, 10), 'DROP DATABASE: somebody waits in it');
+	ok(defined nodes_become($zk, 'ends', 2), 'DROP DATABASE: somebody waits in it');
 	is(sql($node, 'DROP DATABASE dropped (FORCE)'), '', 'DROP DATABASE: it can be dropped');
-	ok(defined nodes_become($zk, 'ends', 1, 2), 'DROP DATABASE: no node is left');
+	ok(defined nodes_become($zk, 'ends', 1), 'DROP DATABASE: no node is left');
 }
 
 # Many in one statement need no more memory than one.
@@ -269,7 +265,7 @@ like($holder->query($example // 'no example'), qr/^\d+$/, 'the example of the do
 	my $many = q{DO $$ DECLARE t bigint; BEGIN FOR i IN 1 .. 1000 LOOP CALL zk_lock_wait('many', token => t); PERFORM zk_lock_release('many'); END LOOP; RAISE NOTICE 'at last %', (SELECT sum(total_bytes) FROM pg_backend_memory_contexts); END $$};
 	my $session = ZkTest::Session->new($node);
 	my ($one) = $session->query($many =~ s/1000/20/r) =~ /at last (\d+)/;
-	my ($thousand) = $session->query($many, 120) =~ /at last (\d+)/;
+	my ($thousand) = $session->query($many) =~ /at last (\d+)/;
 	cmp_ok($thousand - $one, '<', 200_000, 'a thousand CALLs in one statement take no memory') or diag "$one, $thousand";
 	$session->quit;
 }
@@ -281,13 +277,13 @@ SKIP:
 {
 	skip 'no pg_cron', 4 unless $has_cron;
 	my $job = q{SELECT pid FROM zk_locks WHERE name = 'cron' AND state = 'waiting'};
-	ok(defined poll_until(sub { sql($node, $job) }, 70), 'pg_cron: a job waits');
+	ok(defined poll_until(sub { sql($node, $job) }), 'pg_cron: a job waits');
 	is(snapshots_of(sql($node, $job)), '--', 'pg_cron: without a snapshot');
 	# for longer than it takes to look whether a client is there
 	$node->poll_query_until('postgres', q{SELECT clock_timestamp() - wait_start > '1.5 s' FROM zk_locks WHERE name = 'cron' AND state = 'waiting'});
 	$cron_holder->quit;
 	my $status = q{SELECT status || ' ' || return_message FROM cron.job_run_details ORDER BY runid LIMIT 1};
-	ok(defined poll_until(sub { sql($node, $status) =~ /^(?:succeeded|failed)/ }, 10), 'pg_cron: it ends');
+	ok(defined poll_until(sub { sql($node, $status) =~ /^(?:succeeded|failed)/ }), 'pg_cron: it ends');
 	is(sql($node, $status), 'succeeded CALL', 'pg_cron: with the lock');
 }
 

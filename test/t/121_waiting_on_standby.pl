@@ -29,23 +29,23 @@ foreach my $kind (sort keys %wait)
 	like($holder->query("SELECT zk_lock_acquire('$kind')"), qr/^\d+$/, "$kind: the primary holds a lock");
 	$waiter{$kind} = ZkTest::Session->new($standby, name => $kind);
 	$waiter{$kind}->send($wait{$kind});
-	ok(defined nodes_become($zk, $kind, 2, 10), "$kind: the standby waits for it");
+	ok(defined nodes_become($zk, $kind, 2), "$kind: the standby waits for it");
 }
 sql($primary, $_) foreach 'DELETE FROM work', 'VACUUM work';
-like($waiter{function}->wait(20) // 'none', qr/ERROR:  40001: canceling statement due to conflict with recovery/, 'documented: VACUUM on the primary ends the wait in a function');
+like($waiter{function}->wait // 'none', qr/ERROR:  40001: canceling statement due to conflict with recovery/, 'documented: VACUUM on the primary ends the wait in a function');
 $primary->wait_for_catchup($standby, 'replay');
 is(sql($standby, 'SELECT count(*) FROM work'), 0, 'the standby has replayed it');
 ok(!$waiter{procedure}->answered, 'a_wait_by_call_on_a_standby_survives_vacuum_on_the_primary');
 $holder->query('SELECT zk_lock_release_all()');
-like($waiter{procedure}->wait(10) // 'none', qr/^\d+$/, 'and is granted');
+like($waiter{procedure}->wait // 'none', qr/^\d+$/, 'and is granted');
 
 # The server is promoted while a procedure waits: then it can write.
 $holder->query(q{SELECT zk_lock_acquire('promotion')});
 $waiter{procedure}->send(q{DO $$ DECLARE t bigint; BEGIN CALL zk_lock_wait('promotion', token => t); INSERT INTO work VALUES (1); END $$});
-ok(defined nodes_become($zk, 'promotion', 2, 10), 'the standby waits');
+ok(defined nodes_become($zk, 'promotion', 2), 'the standby waits');
 $standby->promote;
 $holder->query('SELECT zk_lock_release_all()');
-unlike($waiter{procedure}->wait(10) // 'ERROR: none', qr/ERROR/, 'a_wait_by_call_that_sees_a_promotion_can_write');
+unlike($waiter{procedure}->wait // 'ERROR: none', qr/ERROR/, 'a_wait_by_call_that_sees_a_promotion_can_write');
 is(sql($standby, 'SELECT count(*) FROM work'), 1, 'and has');
 
 $_->quit foreach $holder, values %waiter;

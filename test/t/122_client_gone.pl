@@ -1,5 +1,7 @@
 # A client that is gone does not keep its place: whatever its backend waits for, with the settings as
 # they are, its connection ends within two seconds, and what it held or had asked for is free.
+#
+# This file runs alone: it checks those two seconds.
 
 use strict;
 use warnings;
@@ -22,7 +24,7 @@ sub is_gone
 	my $backend = $waiter->backend;
 	my $offset = -s $node->logfile;
 	$waiter->kill_client;
-	my $took = poll_until(sub { !kill 0, $backend }, 20);
+	my $took = poll_until(sub { !kill 0, $backend });
 	cmp_ok($took // 99, '<', LIMIT, "$what: its backend has ended");
 	like(log_since($node, $offset), qr/FATAL:  08006: connection to client lost/, "$what: and says why");
 	return;
@@ -39,7 +41,7 @@ foreach my $case (
 	my ($what, $sql, $lock) = @$case;
 	my $waiter = ZkTest::Session->new($node, name => $what);
 	$waiter->send($sql);
-	ok(defined nodes_become($zk, $lock, 2, 10), "$what: has a place in the queue");
+	ok(defined nodes_become($zk, $lock, 2), "$what: has a place in the queue");
 	my $start = time;
 	is_gone($waiter, $what);
 	ok(defined nodes_become($zk, $lock, 1, LIMIT), "$what: its place is free");
@@ -49,7 +51,7 @@ foreach my $case (
 {
 	my $waiter = ZkTest::Session->new($node);
 	$waiter->send(q{SELECT zk_semaphore_acquire('pool', 1)});
-	ok(defined poll_until(sub { sql($node, q{SELECT count(*) FROM zk_locks WHERE name ~ '^pool' AND pid = } . $waiter->backend) eq '2' }, 10),
+	ok(defined poll_until(sub { sql($node, q{SELECT count(*) FROM zk_locks WHERE name ~ '^pool' AND pid = } . $waiter->backend) eq '2' }),
 		'a semaphore: waits for a lease, and has the turn');
 	is_gone($waiter, 'a semaphore');
 	ok(defined poll_until(sub { sql($node, q{SELECT count(*) FROM zk_locks WHERE name ~ '^pool'}) eq '1' }, LIMIT), 'a semaphore: nothing of it is left');
@@ -72,7 +74,7 @@ foreach my $what (sort keys %asking)
 	my $session = ZkTest::Session->new($node, name => $what);
 	$session->send($asking{$what});
 	my $query = "SELECT wait_event_type || ' ' || state FROM pg_stat_activity WHERE pid = " . $session->backend;
-	ok(defined poll_until(sub { $observer->query($query) eq 'Extension active' }, 10), "$what: waits for $coordinator") or diag sql($node, $query);
+	ok(defined poll_until(sub { $observer->query($query) eq 'Extension active' }), "$what: waits for $coordinator") or diag sql($node, $query);
 	is_gone($session, $what);
 }
 $zk->proxy(1, 'pass');
@@ -88,7 +90,7 @@ SKIP:
 	# PostgreSQL 19 logs long waits unless told otherwise
 	$waiter->query('SET log_lock_waits = off');
 	$waiter->send(q{SELECT zk_lock_acquire('b', timeout => '60 s')});
-	ok(defined nodes_become($zk, 'b', 2, 10), 'a client that is there waits');
+	ok(defined nodes_become($zk, 'b', 2), 'a client that is there waits');
 	my $trace = PostgreSQL::Test::Utils::tempdir('strace') . '/calls';
 	system 'timeout', '--signal=INT', '5', $strace, '-qq', '-o', $trace, '-p', $waiter->backend;
 	my @calls = split /\n/, slurp_file($trace);

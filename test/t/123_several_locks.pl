@@ -49,9 +49,9 @@ END
 		my ($names) = $who =~ /(\S+)$/;
 		$turns{$who}->send(sprintf q{CALL take_turns('{%s}', %d, %s)}, $names, ROUNDS, $who =~ /far/ ? 'false' : 'true');
 	}
-	is($turns{$_}->wait(120) // 'no end', '', "$_: all turns") foreach sort keys %turns;
+	is($turns{$_}->wait // 'no end', '', "$_: all turns") foreach sort keys %turns;
 	is(sql($node, 'SELECT n FROM counter'), 2 * ROUNDS, 'several_locks_in_any_order_exclude_and_never_wait_in_a_circle');
-	ok(defined nodes_become($zk, $_, 0, 2), "no node of $_ is left") foreach 'a', 'b';
+	ok(defined nodes_become($zk, $_, 0), "no node of $_ is left") foreach 'a', 'b';
 	$_->quit foreach values %turns;
 }
 
@@ -69,10 +69,10 @@ SKIP:
 	$other->query("SELECT zk_lock_acquire('order/$a')");
 	$koi->send("SELECT zk_locks_acquire(ARRAY['order/$yu', 'order/$a'])");
 	my $asked = sub { sql($node, q{SELECT string_agg(name, ',') FROM zk_locks WHERE name ~ '^order/' AND pid = } . $koi->backend) };
-	ok(defined poll_until(sub { $asked->() ne '' }, 10), 'a database in KOI8-R asks');
+	ok(defined poll_until(sub { $asked->() ne '' }), 'a database in KOI8-R asks');
 	is($asked->(), "order/$a", 'locks_are_asked_for_in_the_order_of_utf8_in_every_database');
 	$other->query('SELECT zk_lock_release_all()');
-	like($koi->wait(10) // 'none', qr/^\{\d+,\d+\}$/, 'and gets both');
+	like($koi->wait // 'none', qr/^\{\d+,\d+\}$/, 'and gets both');
 	$koi->quit;
 }
 
@@ -102,28 +102,33 @@ is(scalar contenders($zk, 'n2'), 1, 'nobody else stands in the queue of the take
 $one->query(q{SELECT zk_lock_acquire('n1')});
 like($one->query(q{SELECT zk_locks_acquire(ARRAY['n1', 'n2'], timeout => '1 s')}), qr/55P03/, 'one of them is held already: another is taken');
 is($one->query(q{SELECT zk_lock_is_held('n1'), zk_lock_release('n1'), zk_lock_is_held('n1')}), 't|t|f', 'it is held as before, once');
-poll_until(sub { $two->query('SELECT count(*) FROM zk_locks WHERE pid = ' . $one->backend) eq '0' }, 10) // die 'who gave up stays';
+poll_until(sub { $two->query('SELECT count(*) FROM zk_locks WHERE pid = ' . $one->backend) eq '0' }) // die 'who gave up stays';
 
 # While it waits it holds what it has, for others too
 $one->send(q{SELECT zk_locks_acquire(ARRAY['n1', 'n2'])});
-ok(defined nodes_become($zk, 'n2', 2, 10), 'the first is granted, and the second waited for');
+ok(defined nodes_become($zk, 'n2', 2), 'the first is granted, and the second waited for');
 is($two->query(q{SELECT zk_lock_try_acquire('n1')}), '', 'to others the first is taken');
 is($two->query(q{SELECT string_agg(name || ' ' || state, ',' ORDER BY name) FROM zk_locks WHERE pid = } . $one->backend), 'n1 held,n2 waiting', 'as zk_locks says');
 $other->query(q{SELECT zk_lock_release('n2')});
-like($one->wait(5) // 'none', qr/^\{\d+,\d+\}$/, 'then it has both');
+like($one->wait // 'none', qr/^\{\d+,\d+\}$/, 'then it has both');
 $one->query('SELECT zk_lock_release_all()');
 
 # One timeout for all: the first comes after a second of two
 {
-	$other->query(q{SELECT zk_lock_acquire('n1'), zk_lock_acquire('n2')});
-	my $start = time;
-	$one->send(q{SELECT zk_locks_acquire(ARRAY['n1', 'n2'], timeout => '2 s')});
-	$other->query(q{SELECT pg_sleep(1), zk_lock_release('n1')});
-	like($one->wait(10) // 'none', qr/could not obtain lock "n2" within 2000 ms/, 'the second is not there in time');
-	my $took = time - $start;
+	my ($answer, $took);
+	my $attempt = sub {
+		$other->query(q{SELECT zk_lock_acquire('n1'), zk_lock_acquire('n2')});
+		my $start = time;
+		$one->send(q{SELECT zk_locks_acquire(ARRAY['n1', 'n2'], timeout => '2 s')});
+		$other->query(q{SELECT pg_sleep(1), zk_lock_release('n1')});
+		$answer = $one->wait // 'none';
+		$took = time - $start;
+		$other->query('SELECT zk_lock_release_all()');
+		return $took;
+	};
+	ok(ever_faster_than(2.6, $attempt), 'there is not one timeout for each');
+	like($answer, qr/could not obtain lock "n2" within 2000 ms/, 'the second is not there in time');
 	cmp_ok($took, '>', 1.9, 'one_timeout_for_all');
-	cmp_ok($took, '<', 2.6, 'and not one for each');
-	$other->query('SELECT zk_lock_release_all()');
 }
 
 # Nobody has any of them, but the way is long: their batches take longer than the timeout
@@ -141,17 +146,17 @@ $one->query('SELECT zk_lock_release_all()');
 {
 	$other->query(q{SELECT zk_lock_acquire('n2')});
 	$one->send(q{SELECT zk_locks_acquire(ARRAY['n1', 'n2', 'n0'])});
-	ok(defined nodes_become($zk, 'n2', 2, 10), 'waits for the last');
+	ok(defined nodes_become($zk, 'n2', 2), 'waits for the last');
 	$two->send(q{SELECT zk_lock_acquire('n1')});
-	ok(defined nodes_become($zk, 'n1', 2, 10), 'and somebody for the one before');
+	ok(defined nodes_become($zk, 'n1', 2), 'and somebody for the one before');
 	lose($zk, 'n1');
-	like($two->wait(5) // 'none', qr/^\d+$/, 'that is lost: the next one gets it');
-	ok(defined nodes_become($zk, 'n2', 1, 2), 'whoever_lost_one_of_several_leaves_the_queue_of_the_others');
-	ok(defined nodes_become($zk, 'n1', 2, 2), 'and queues for that one again');
+	like($two->wait // 'none', qr/^\d+$/, 'that is lost: the next one gets it');
+	ok(defined nodes_become($zk, 'n2', 1), 'whoever_lost_one_of_several_leaves_the_queue_of_the_others');
+	ok(defined nodes_become($zk, 'n1', 2), 'and queues for that one again');
 	$two->query(q{SELECT zk_lock_release('n1')});
-	ok(defined nodes_become($zk, 'n2', 2, 5), 'granted: then for the next');
+	ok(defined nodes_become($zk, 'n2', 2), 'granted: then for the next');
 	$other->query(q{SELECT zk_lock_release('n2')});
-	like($one->wait(5) // 'none', qr/^\{\d+,\d+,\d+\}$/, 'and has all');
+	like($one->wait // 'none', qr/^\{\d+,\d+,\d+\}$/, 'and has all');
 	is($one->query(q{SELECT zk_lock_is_held(name) FROM unnest('{n0,n1,n2}'::text[]) name}), "t\nt\nt", 'which are held');
 	is($one->query('SELECT zk_lock_release_all()'), 3, 'once each');
 }
@@ -160,12 +165,12 @@ $one->query('SELECT zk_lock_release_all()');
 {
 	$other->query(q{SELECT zk_lock_acquire('n2')});
 	$one->send(q{SELECT zk_locks_acquire(ARRAY['n1', 'n2'])});
-	ok(defined nodes_become($zk, 'n2', 2, 10), 'waits');
+	ok(defined nodes_become($zk, 'n2', 2), 'waits');
 	ok(expire_session($zk, 'a'), "the $coordinator session is ended");
-	ok(defined nodes_become($zk, 'n1', 1, 20), 'it asks anew');
-	ok(defined nodes_become($zk, 'n2', 2, 5), 'and waits');
+	ok(defined nodes_become($zk, 'n1', 1), 'it asks anew');
+	ok(defined nodes_become($zk, 'n2', 2), 'and waits');
 	$other->query(q{SELECT zk_lock_release('n2')});
-	like($one->wait(5) // 'none', qr/^\{\d+,\d+\}$/, 'and has both');
+	like($one->wait // 'none', qr/^\{\d+,\d+\}$/, 'and has both');
 	is($one->query(q{SELECT zk_fencing_token('n1') > 0, zk_fencing_token('n2') > 0}), 't|t', 'which are held');
 }
 
@@ -212,6 +217,6 @@ $one->query('SELECT zk_lock_release_all()');
 }
 
 $_->quit foreach $one, $two, $other;
-ok(!nodes_left($zk, 3), 'no node is left');
+ok(!nodes_left($zk, $PostgreSQL::Test::Utils::timeout_default), 'no node is left');
 $_->stop foreach $node, $far;
 done_testing();

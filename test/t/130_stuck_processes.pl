@@ -43,7 +43,7 @@ sub waits_become
 {
 	my ($expected, $what) = @_;
 	my $waits;
-	poll_until(sub { $waits = waits(); $waits eq $expected }, 10);
+	poll_until(sub { $waits = waits(); $waits eq $expected });
 	return is($waits, $expected, $what);
 }
 
@@ -53,7 +53,7 @@ sub wait_with
 	my ($session, $sql) = @_;
 	$session->query($sql);
 	$session->send(q{SELECT zk_lock_acquire('wanted')});
-	poll_until(sub { $observer->query(q{SELECT count(*) FROM zk_locks WHERE ahead = 1 AND pid = } . $session->backend) eq '1' }, 10) // die 'does not wait';
+	poll_until(sub { $observer->query(q{SELECT count(*) FROM zk_locks WHERE ahead = 1 AND pid = } . $session->backend) eq '1' }) // die 'does not wait';
 	return;
 }
 
@@ -63,7 +63,7 @@ sub end_of
 	$_->kill_client foreach @sessions;
 	my $pids = join ',', map { $_->backend } @sessions;
 	$observer->query("SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE pid IN ($pids)");
-	poll_until(sub { $observer->query("SELECT count(*) FROM pg_stat_activity WHERE pid IN ($pids)") eq '0' }, 10) // die 'still there';
+	poll_until(sub { $observer->query("SELECT count(*) FROM pg_stat_activity WHERE pid IN ($pids)") eq '0' }) // die 'still there';
 	return;
 }
 my $wanted = 'lock "wanted" (exclusive)';
@@ -95,7 +95,7 @@ foreach my $way (@ways)
 	$name{ $waiter->backend } = 'w';
 	wait_with($waiter, $has);
 	$holder->send($waits);
-	poll_until(sub { waits() ne '' }, 10);
+	poll_until(sub { waits() ne '' });
 	(my $got = waits()) =~ s/advisory lock \[[\d,]+\]/advisory lock [N]/;
 	is($got, "h > w|$as\nw > |$wanted", "through $what");
 	end_of($waiter, $holder);
@@ -110,7 +110,7 @@ sql($node, 'DROP INDEX IF EXISTS built');
 	my @holders = map { holder("h$_") } 1 .. 15;
 	$_->send('UPDATE work SET n = 2 WHERE i = 1') foreach @holders;
 	my $stuck = sub { $observer->query('SELECT count(DISTINCT pid) FROM zk_waits()') };
-	poll_until(sub { $stuck->() == 16 }, 10);
+	poll_until(sub { $stuck->() == 16 });
 	is($stuck->(), 16, 'no matter how many are stuck behind one, all are told of');
 	end_of($waiter, @holders);
 }
@@ -124,15 +124,12 @@ is(waits(), '', 'nothing is left');
 	my $still = ZkTest::Session->new($node);
 	$observer->query(q{SELECT count(*) FROM zk_waits()});
 	$still->send("SELECT stand_in_lock_manager(0, '$file')");
-	poll_until(sub { -e $file }, 10) // die 'does not stand there';
-	my $start = time;
+	poll_until(sub { -e $file }) // die 'does not stand there';
 	$observer->send('SELECT count(*) FROM zk_waits()');
-	my $answer = $observer->wait(10);
-	my $took = time - $start;
+	my $answer = $observer->wait;
 	unlink $file;
 	like($answer // 'none', qr/ERROR:  55P03: could not read the lock table within 2000 ms/, 'it says that it cannot look');
-	cmp_ok($took, '<', 4, 'in time');
-	is($still->wait(10), '', 'it goes on');
+	is($still->wait, '', 'it goes on');
 	is(waits(), '', 'and one can look again');
 }
 

@@ -32,8 +32,8 @@ my %node = act_on($zk, map { $_ => zk_server($_, $zk, conf => $conf) } qw(a b c)
 	my $h = { session => ZkTest::Session->new($node{a}), server => 'a' };
 	$h->{session}->query(q{SELECT zk_lock_acquire('migration')});
 	ask($v, take('migration'), $h, 'CREATE INDEX CONCURRENTLY built ON work (n)');
-	like($v->{session}->wait(30), qr/ERROR:  40P01/, 'an index that is built: whoever waits for the lock ends');
-	is($h->{session}->wait(30), '', 'and it is built');
+	like($v->{session}->wait, qr/ERROR:  40P01/, 'an index that is built: whoever waits for the lock ends');
+	is($h->{session}->wait, '', 'and it is built');
 	$_->{session}->quit foreach $h, $v;
 }
 
@@ -76,10 +76,10 @@ foreach my $mode (qw(write exclusive))
 	ask((map { $_, take('x') } @ahead), $reader, take('x', 'read'), $middle, take('x'), $second, take('x', 'read'));
 	$first->{session}->query('ROLLBACK');
 	is(outcome(@ahead), '', 'a long queue: those ahead have the lock in turn');
-	is($reader->{session}->wait(10), 't', 'then somebody reads');
+	is($reader->{session}->wait, 't', 'then somebody reads');
 	ask($reader, take('y'));
 	is_deadlock('a reader behind one who came to a long queue, behind a reader', $reader, $reader, $middle, $second);
-	cmp_ok($reader->{took}, '<', 10, 'found before anybody looks at the queue by the clock');
+	cmp_ok($reader->{took}, '<', BEFORE_RECHECK, 'found before anybody looks at the queue by the clock');
 	leave($first, @ahead);
 }
 
@@ -142,8 +142,8 @@ END
 	my ($h, $v) = (actor('a', take('x')), actor('b', q{SELECT zk_lock_acquire('y')}));
 	ask($h, take('y'), $v, "SELECT zk_xact_lock_acquire('x', 'exclusive', '20 s') > 0");
 	sql($node{a}, 'SELECT pg_cancel_backend(' . $h->{session}->backend . ')');
-	like($h->{session}->wait(10), qr/57014/, 'a member is cancelled');
-	like($v->{session}->wait(10), qr/^t$|40P01/, 'and the other one goes on, unless it was told just then');
+	like($h->{session}->wait, qr/57014/, 'a member is cancelled');
+	like($v->{session}->wait, qr/^t$|40P01/, 'and the other one goes on, unless it was told just then');
 	$_->{session}->quit foreach $h, $v;
 }
 {
@@ -167,6 +167,6 @@ END
 	$_->{session}->quit foreach $h, $v;
 }
 cmp_ok(sql($node{b}, 'SELECT deadlocks FROM zk_lock_stats_total()'), '>=', 7, 'they are counted');
-ok(defined poll_until(sub { !told() }, 20), 'what servers told each other is gone') or diag join ' ', told();
+ok(defined poll_until(sub { !told() }), 'what servers told each other is gone') or diag join ' ', told();
 
 done_testing();

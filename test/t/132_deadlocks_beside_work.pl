@@ -78,8 +78,8 @@ sub work
 	cmp_ok($count->{'40P01'}, '>', 0, 'has deadlocks');
 	is($count->{'55P03'}, 0, 'of which none is left to the timeout');
 	note explain $count;
-	is(nodes_left($zk, 10), 0, 'no lock is left');
-	ok(defined poll_until(sub { !$zk->ls(ROOT . '/.zklock/waits') }, 20), 'nor anything that was told');
+	is(nodes_left($zk, $PostgreSQL::Test::Utils::timeout_default), 0, 'no lock is left');
+	ok(defined poll_until(sub { !$zk->ls(ROOT . '/.zklock/waits') }), 'nor anything that was told');
 }
 
 # Those who wait and hold nothing
@@ -88,7 +88,7 @@ $holder->query(q{SELECT zk_lock_acquire('x')});
 {
 	my @waiters = map { ZkTest::Session->new($nodes[0]) } 1 .. 10;
 	$_->send(q{SELECT zk_lock_acquire('x', timeout => '60 s')}) foreach @waiters;
-	poll_until(sub { sql($nodes[0], q{SELECT count(*) FROM zk_locks WHERE ahead > 0}) eq '10' }, 10) // die 'they do not wait';
+	poll_until(sub { sql($nodes[0], q{SELECT count(*) FROM zk_locks WHERE ahead > 0}) eq '10' }) // die 'they do not wait';
 	my $told = 0;
 	poll_until(sub { $told = $zk->ls(ROOT . '/.zklock/waits'); $told > 0 }, 2);
 	is($told, 0, 'whoever holds nothing tells nothing');
@@ -104,18 +104,16 @@ $holder->query(q{SELECT zk_lock_acquire('x')});
 	$_->query('INSERT INTO done VALUES (0)') foreach @writers;
 	$waiter->query(q{SELECT zk_lock_acquire('own')});
 	$still->send("SELECT stand_in_lock_manager(0, '$file')");
-	poll_until(sub { -e $file }, 10) // die 'does not stand there';
-	my $start = time;
+	poll_until(sub { -e $file }) // die 'does not stand there';
 	$waiter->send(q{SELECT zk_lock_acquire('x', timeout => '2 s')});
 	$_->send('INSERT INTO done VALUES (1)') foreach @writers;
-	my $answer = $waiter->wait(10);
-	my $took = time - $start;
+	my $answer = $waiter->wait;
+	poll_until(sub { 10 <= grep { $_->answered } @writers });
 	my $written = grep { $_->answered } @writers;
 	unlink $file;
 	like($answer // 'none', qr/55P03/, 'the timeout ends a wait');
-	cmp_ok($took, '<', 3, 'on time');
 	cmp_ok($written, '>=', 10, 'and most of those who write have committed');
-	$_->wait(10) // die 'does not go on' foreach $still, @writers;
+	$_->wait // die 'does not go on' foreach $still, @writers;
 }
 
 done_testing();

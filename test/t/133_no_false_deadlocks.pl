@@ -30,8 +30,8 @@ foreach my $of ('a', 'b')
 	kill 'STOP', @remote;
 	ask($p, row(1));
 	begin($r, take('m', 'exclusive', '2 s'));
-	ok(defined nodes_become($zk, 'm', 2, 10), "a request that will end, q on $of");
-	my $left = poll_until(sub { contenders($zk, 'm') == 1 }, 10);
+	ok(defined nodes_become($zk, 'm', 2), "a request that will end, q on $of");
+	my $left = poll_until(sub { contenders($zk, 'm') == 1 });
 	ok(defined $left, 'when it has ended it leaves the queue, while its transaction cannot end');
 	is($r->{session}->wait(0), undef, 'which is so');
 	ask($q, take('l'));
@@ -46,19 +46,19 @@ foreach my $of ('a', 'b')
 {
 	my ($h, $v) = (actor('a', take('x')), actor('b', take('y')));
 	ask($h, take('y', 'exclusive', '20 s'));
-	ok(defined poll_until(sub { told() > 0 }, 10), 'a server has told what it waits for');
+	ok(defined poll_until(sub { told() > 0 }), 'a server has told what it waits for');
 	my $worker = worker_of($node{a});
 	kill 'STOP', $worker;
 	sql($node{a}, 'SELECT pg_cancel_backend(' . $h->{session}->backend . ')');
-	like($h->{session}->wait(10), qr/ERROR:  57014/, 'then that wait is over');
+	like($h->{session}->wait, qr/ERROR:  57014/, 'then that wait is over');
 	$h->{session}->send('ROLLBACK');
 	$v->{session}->send(take('x'));
 	is($v->{session}->wait(3), undef, 'nobody takes it for a deadlock meanwhile');
 	kill 'CONT', $worker;
-	is($v->{session}->wait(20), 't', 'and the lock is granted when the worker goes on');
+	is($v->{session}->wait, 't', 'and the lock is granted when the worker goes on');
 	$_->{session}->quit foreach $h, $v;
 }
 is(sql($_, 'SELECT deadlocks FROM zk_lock_stats_total()'), 0, 'no deadlock on ' . $_->name) foreach values %node;
-is(nodes_left($zk, 10), 0, 'no lock is left');
+is(nodes_left($zk, $PostgreSQL::Test::Utils::timeout_default), 0, 'no lock is left');
 
 done_testing();

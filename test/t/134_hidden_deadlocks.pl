@@ -19,9 +19,9 @@ my %node = act_on($zk, map { $_ => zk_server($_, $zk, conf => $conf) } qw(a b));
 	my ($v, $h) = (actor('a', 'SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; ' . row(1)), { session => ZkTest::Session->new($node{a}), server => 'a' });
 	$h->{session}->query(q{SELECT zk_lock_acquire('report'); BEGIN ISOLATION LEVEL SERIALIZABLE READ ONLY DEFERRABLE});
 	ask($h, 'SELECT count(*) FROM work', $v, take('report'));
-	like($v->{session}->wait(30), qr/ERROR:  40P01/, 'a safe snapshot: whoever waits for the lock ends');
+	like($v->{session}->wait, qr/ERROR:  40P01/, 'a safe snapshot: whoever waits for the lock ends');
 	$v->{session}->query('ROLLBACK');
-	like($h->{session}->wait(30), qr/^\d+$/, 'and the report begins');
+	like($h->{session}->wait, qr/^\d+$/, 'and the report begins');
 	$_->{session}->quit foreach $h, $v;
 }
 
@@ -37,10 +37,10 @@ my %node = act_on($zk, map { $_ => zk_server($_, $zk, conf => $conf) } qw(a b));
 	my @actors = map { { session => ZkTest::Session->new($node{$_}), server => $_ } } qw(a b);
 	$actors[$_]{session}->query("SELECT zk_lock_acquire('called/$_')") foreach 0, 1;
 	ask($actors[0], q{CALL zk_lock_wait('called/1', timeout => '60 s')}, $actors[1], q{CALL zk_lock_wait('called/0', timeout => '60 s')});
-	like($actors[1]{session}->wait(30), qr/ERROR:  40P01/, 'CALL zk_lock_wait: whoever asked last ends');
+	like($actors[1]{session}->wait, qr/ERROR:  40P01/, 'CALL zk_lock_wait: whoever asked last ends');
 	is($actors[0]{session}->wait(1), undef, 'backend-level locks survive that');
 	$actors[1]{session}->query('SELECT zk_lock_release_all()');
-	like($actors[0]{session}->wait(10), qr/^\d+$/, 'until they are released');
+	like($actors[0]{session}->wait, qr/^\d+$/, 'until they are released');
 	$_->{session}->quit foreach @actors;
 }
 
@@ -78,7 +78,7 @@ my %node = act_on($zk, map { $_ => zk_server($_, $zk, conf => $conf) } qw(a b));
 	begin($stuck[$_], row(1 + int $_ / 3)) foreach 0 .. $#stuck;
 	begin($_, take("$name/z")) foreach @waiters[ 0 .. 28 ];
 	ask($waiters[29], take("$name/m"));
-	ok(defined poll_until(sub { told() > 1 }, 10), 'a server needs more than one note') or diag join ' ', told();
+	ok(defined poll_until(sub { told() > 1 }), 'a server needs more than one note') or diag join ' ', told();
 	ask($q, take("$name/of 30/3"));
 	$z->{session}->query('ROLLBACK');
 	is_deadlock('many notes', $q, $q, $z, @waiters, @stuck);
@@ -141,10 +141,10 @@ foreach my $how ('STOP', 'TERM')
 	$prepared->{session}->query(q{PREPARE TRANSACTION 'forgotten'});
 	my ($h, $v) = (actor('a', take('x')), actor('b', take('y')));
 	ask($h, row(1), $v, take('x', 'exclusive', '3 s'));
-	is($v->{session}->wait(30) =~ /ERROR:  (\w+)/ && $1, '55P03', 'a prepared transaction is waited for by nobody who would be told');
+	is($v->{session}->wait =~ /ERROR:  (\w+)/ && $1, '55P03', 'a prepared transaction is waited for by nobody who would be told');
 	sql($node{a}, q{ROLLBACK PREPARED 'forgotten'});
 	leave($h, $v, $prepared);
 }
-is(nodes_left($zk, 10), 0, 'no lock is left');
+is(nodes_left($zk, $PostgreSQL::Test::Utils::timeout_default), 0, 'no lock is left');
 
 done_testing();

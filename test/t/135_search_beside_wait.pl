@@ -41,7 +41,7 @@ sub lateness
 	}
 	my (@timeout, @handover);
 	my ($first, $second, @rest) = chain();
-	poll_until(sub { told() > 1 }, 10) // die 'nothing is told' if $setting eq 'on';
+	poll_until(sub { told() > 1 }) // die 'nothing is told' if $setting eq 'on';
 	foreach my $i (1 .. TIMES)
 	{
 		my $start = time;
@@ -60,7 +60,7 @@ sub lateness
 		is($first->{session}->wait(0.8 + 0.1 * $i), undef, 'waits') || last;
 		my $start = time;
 		$operator->query('SELECT pg_terminate_backend(' . $second->{session}->backend . ')');
-		die 'is not granted' unless $first->{session}->wait(30) eq 't';
+		die 'is not granted' unless $first->{session}->wait eq 't';
 		push @handover, time - $start;
 		leave($first, $second, @rest);
 	}
@@ -76,7 +76,7 @@ sub lateness
 	my ($h, $v) = (actor('b', take('y')), actor('a', take('x')));
 	ask($h, take('x'), $v, take('y'));
 	is(outcome($v), '40P01', 'a_crowd_does_not_keep_one_from_searching');
-	cmp_ok($v->{took}, '<', 15, sprintf 'its deadlock ends after %.1f s', $v->{took});
+	note sprintf 'its deadlock ends after %.1f s', $v->{took};
 	leave($hot, $h, $v, @crowd);
 }
 

@@ -37,7 +37,7 @@ sub reload_with
 	my ($conf, $pattern, $what) = @_;
 	write_file("$dir/more.conf", "$conf\n");
 	$node->reload;
-	ok(defined poll_until(sub { trouble() =~ $pattern }, 30), $what) or diag trouble();
+	ok(defined poll_until(sub { trouble() =~ $pattern }), $what) or diag trouble();
 	return;
 }
 
@@ -61,13 +61,13 @@ sub works
 sub crash
 {
 	my $worker;
-	poll_until(sub { $worker = sql($node, 'SELECT worker_pid FROM zk_session') }, 30) // die 'no worker';
+	poll_until(sub { $worker = sql($node, 'SELECT worker_pid FROM zk_session') }) // die 'no worker';
 	kill 'KILL', $worker;
 	poll_until(
 		sub {
 			my (undef, $pid) = $node->psql('postgres', 'SELECT worker_pid FROM zk_session');
 			return $pid && $pid != $worker;
-		}, 60) // die 'no restart';
+		}) // die 'no restart';
 	return;
 }
 
@@ -143,7 +143,7 @@ works('without a restart');
 	is($holder->query(q{SELECT zk_lock_is_held('kept'), zk_lock_try_acquire('new') > 0}), 't|t', 'locks are kept and granted');
 	$holder->quit;
 	crash();
-	wait_for_lease($node, 60);
+	wait_for_lease($node);
 	like(trouble(), qr/zklock\.acls.*next start will refuse/, 'a crash restart is no start: the old settings stay');
 	reload_with('zklock.max_locks = 2000', qr/^$/, 'a valid value that needs a restart is no trouble');
 }

@@ -25,7 +25,7 @@ sub trouble_becomes
 {
 	my ($pattern, $what) = @_;
 	my $text;
-	ok(defined poll_until(sub { ($text = sql($node, 'SELECT trouble FROM zk_session')) =~ $pattern }, 30), $what) or diag $text;
+	ok(defined poll_until(sub { ($text = sql($node, 'SELECT trouble FROM zk_session')) =~ $pattern }), $what) or diag $text;
 	return;
 }
 

@@ -50,7 +50,7 @@ foreach my $case (
 	my ($what, $bytes, $pattern) = @$case;
 	my $text;
 	start_with($bytes);
-	ok(defined poll_until(sub { ($text = sql($node, 'SELECT trouble FROM zk_session')) =~ $pattern }, 30), "$what: named")
+	ok(defined poll_until(sub { ($text = sql($node, 'SELECT trouble FROM zk_session')) =~ $pattern }), "$what: named")
 	  or diag $text;
 }
 unlike(log_since($node, 0), qr/cret#1/, 'the log never shows the password');

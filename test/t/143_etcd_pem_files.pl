@@ -55,7 +55,7 @@ foreach my $case (
 	my $text;
 	$node->append_conf('postgresql.conf', conf($setting => $name));
 	$node->restart;
-	ok(defined poll_until(sub { ($text = sql($node, 'SELECT trouble FROM zk_session')) =~ $pattern }, 30), "$setting: $pattern")
+	ok(defined poll_until(sub { ($text = sql($node, 'SELECT trouble FROM zk_session')) =~ $pattern }), "$setting: $pattern")
 	  or diag $text;
 }
 $node->stop;

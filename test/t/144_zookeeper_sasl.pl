@@ -33,7 +33,7 @@ foreach my $case (
 	$node->append_conf('postgresql.conf', "zklock.credentials_file = '$file'");
 	$node->start;
 	sql($node, 'CREATE EXTENSION IF NOT EXISTS zklock');
-	ok(defined poll_until(sub { ($text = sql($node, 'SELECT trouble FROM zk_session')) =~ $pattern }, 30), "$what: zk_session names SASL")
+	ok(defined poll_until(sub { ($text = sql($node, 'SELECT trouble FROM zk_session')) =~ $pattern }), "$what: zk_session names SASL")
 	  or diag $text;
 	like((timed_query($node, q{SELECT zk_lock_acquire('x', timeout => '1 s')}))[0], qr/ZK003.*SASL/s, "$what: the error does too");
 	$node->stop;

@@ -33,7 +33,7 @@ foreach my $request (
 {
 	my ($lock, $call) = @$request;
 	like(query_with_error('nospace', "SELECT $call"), qr/ZK003: .*database space exceeded/s, "$lock: the request fails");
-	ok(defined nodes_become($etcd, $lock, 0, 20), "$lock: its key is deleted");
+	ok(defined nodes_become($etcd, $lock, 0), "$lock: its key is deleted");
 }
 unlike(log_since($node, 0), qr/orphaned/, 'the requests deleted their keys themselves, without the sweep');
 
@@ -51,7 +51,7 @@ is(query_with_error('nospace', q{SELECT zk_tick_reset('job', '2020-02-01 00:00Z'
 
 # An error that denies the execution leaves an orphan, which the sweep finds.
 like(query_with_error('denied', q{SELECT zk_lock_acquire('denied')}), qr/ERROR:  42501/, 'a request that is denied fails');
-ok(defined nodes_become($etcd, 'denied', 0, 30), 'its key is deleted nevertheless');
+ok(defined nodes_become($etcd, 'denied', 0), 'its key is deleted nevertheless');
 
 # A real alarm: the write is not executed.
 $etcd->v3_ok('maintenance/alarm', { action => 'ACTIVATE', alarm => 'NOSPACE', memberID => $etcd->status(1)->{header}{member_id} });

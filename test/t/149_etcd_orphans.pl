@@ -30,16 +30,16 @@ foreach my $answer (qw(arrives is-lost))
 	my $lock = "reused/$answer";
 	my ($id, $lease) = session_and_lease('slow');
 	# The next request gets the first name when all earlier ones are gone.
-	poll_until(sub { !grep { m{//$id-} } $etcd->lsr(ROOT) }, 20) // die 'a key is left';
+	poll_until(sub { !grep { m{//$id-} } $etcd->lsr(ROOT) }) // die 'a key is left';
 	my $orphan = $etcd->put(lock_directory($lock) . "/$id-0", '{"server":"slow","mode":"read"}', $lease);
 	my $read_token = $reader->query("SELECT zk_lock_acquire('$lock', 'read')");
 	$etcd->proxy(1, 'lose_reply', 'create') if $answer eq 'is-lost';
 	$writer->send("SELECT zk_lock_acquire('$lock', 'write')");
-	ok(defined poll_until(sub { in_mode($etcd, $lock, 'write') == 1 }, 30), "the answer $answer: the writer creates a key of its own");
+	ok(defined poll_until(sub { in_mode($etcd, $lock, 'write') == 1 }), "the answer $answer: the writer creates a key of its own");
 	is(scalar(grep { $_->{create_revision} == $orphan } $etcd->range(lock_directory($lock) . '/')), 0, 'the orphan is gone');
 	ok(!$writer->answered, 'the writer waits for the reader on the other server');
 	$reader->query('SELECT zk_lock_release_all()');
-	cmp_ok($writer->wait(30), '>', $read_token, 'and then gets a higher token');
+	cmp_ok($writer->wait, '>', $read_token, 'and then gets a higher token');
 	$writer->query('SELECT zk_lock_release_all()');
 }
 
@@ -51,8 +51,8 @@ foreach my $answer (qw(arrives is-lost))
 	my @load = begin_load($quick);
 	$etcd->put($_, '', $lease) foreach @foreign;
 	$etcd->txn([], [ map { EtcdCli::put_op(lock_directory("orphans/n$_") . "/$id-" . $_ % 4, '', $lease) } 1 .. 100 ]);
-	ok(defined poll_until(sub { !$etcd->lsr(ROOT . '/orphans') }, 30), 'the sweep deletes 100 orphans');
-	ok(defined poll_until(sub { 100 == (() = log_since($quick, 0) =~ /removed orphaned etcd key "$id-\d" of lock "orphans\/n\d+"/g) }, 10),
+	ok(defined poll_until(sub { !$etcd->lsr(ROOT . '/orphans') }), 'the sweep deletes 100 orphans');
+	ok(defined poll_until(sub { 100 == (() = log_since($quick, 0) =~ /removed orphaned etcd key "$id-\d" of lock "orphans\/n\d+"/g) }),
 		'and logs each of them');
 	end_load(@load);
 	unlike(log_since($quick, 0), qr/is lost|of lock "(?:load|kept)"/, 'it deletes no key of a request');
@@ -71,7 +71,7 @@ $_->stop foreach $quick, $slow;
 	$session->query(q{SELECT zk_lock_acquire('released')});
 	$etcd->save($snapshot);
 	$session->query(q{SELECT zk_lock_release('released')});
-	nodes_become($etcd, 'released', 0, 20) // die 'not released';
+	nodes_become($etcd, 'released', 0) // die 'not released';
 	shut_out($etcd, 1);
 	$etcd->restore($snapshot);
 	$etcd->put('/others', $_) foreach 1 .. 10;

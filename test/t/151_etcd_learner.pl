@@ -20,13 +20,13 @@ sub refusals { my ($member) = @_; return ($etcd->proxy($member, 'status') =~ /fi
 move_to($etcd, $node, 1);
 my $foreign = hold_lock($etcd, 'wanted', 'another client');
 $waiter->send(q{SELECT zk_lock_acquire('wanted')});
-nodes_become($etcd, 'wanted', 2, 30) // die 'no waiter';
+nodes_become($etcd, 'wanted', 2) // die 'no waiter';
 $etcd->proxy(2, 'learner');
 $etcd->proxy(1, 'cut');
-ok(defined poll_until(sub { refusals(2) > 0 }, 30), 'the worker reaches the learner');
-ok(defined poll_until(sub { ($etcd->node_of(worker_of($node)) // 0) == 3 }, 30), 'and moves on to the next member');
+ok(defined poll_until(sub { refusals(2) > 0 }), 'the worker reaches the learner');
+ok(defined poll_until(sub { ($etcd->node_of(worker_of($node)) // 0) == 3 }), 'and moves on to the next member');
 $foreign->release;
-like($waiter->wait(30), qr/^\d+$/, 'a wait that was in progress ends with the lock');
+like($waiter->wait, qr/^\d+$/, 'a wait that was in progress ends with the lock');
 $etcd->proxy(2, 'pass');
 
 # Each kind of request is the first that the learner refuses.

@@ -15,14 +15,14 @@ $session->query(q{SELECT zk_lock_acquire('deleted'), zk_lock_acquire('expired')}
 $etcd->v3_ok('maintenance/alarm', { action => 'ACTIVATE', alarm => 'NOSPACE', memberID => $etcd->status(1)->{header}{member_id} });
 
 lose($etcd, 'deleted', $node);
-ok(defined poll_until(sub { log_since($node, 0) =~ /lock "deleted" of process \d+ is lost\n.*Its node was deleted/ }, 10),
+ok(defined poll_until(sub { log_since($node, 0) =~ /lock "deleted" of process \d+ is lost\n.*Its node was deleted/ }),
 	'a key that is deleted while the database is full is logged as deleted');
 $session->query(q{SELECT zk_lock_release('deleted')});
 
 my $offset = -s $node->logfile;
 $etcd->move_leader(($etcd->followers)[0]);
-ok(defined wait_for_loss($node, 'expired', 40), 'after a change of leader the other lock is lost');
-ok(defined poll_until(sub { log_since($node, $offset) =~ /lock "expired" of process \d+ is lost\n.*DETAIL: .*full \(NOSPACE\)/ }, 10),
+ok(defined wait_for_loss($node, 'expired'), 'after a change of leader the other lock is lost');
+ok(defined poll_until(sub { log_since($node, $offset) =~ /lock "expired" of process \d+ is lost\n.*DETAIL: .*full \(NOSPACE\)/ }),
 	'the loss is logged with its cause');
 like($session->query('SELECT 1'), qr/ZK001: .*The etcd session ended/s, 'the holder is not told that its key was deleted');
 $etcd->disarm;

@@ -39,7 +39,7 @@ sub goes_on
 {
 	my ($node, $holder, $counters, $what) = @_;
 	my $beats = sql($node, 'SELECT heartbeats FROM zk_session');
-	ok(defined poll_until(sub { sql($node, 'SELECT heartbeats FROM zk_session') >= $beats + 2 }, 20), "$what: heartbeats go on");
+	ok(defined poll_until(sub { sql($node, 'SELECT heartbeats FROM zk_session') >= $beats + 2 }), "$what: heartbeats go on");
 	is($holder->query(q{SELECT zk_lock_is_held('held'), zk_xact_lock_acquire('new', timeout => '10 s') > 0}),
 		't|t', "$what: the lock is held, and another one is granted");
 	is(sql($node, 'SELECT connects, lapses, expiries FROM zk_session'), $counters, "$what: no new connection, no lapse");
@@ -67,8 +67,8 @@ sub goes_on
 	# The proxy holds the login back for 3.5 s, which is between T/4 and T/2.
 	$etcd->proxy(1, 'hold_at', 'authenticate');
 	$etcd->v3_ok('auth/user/changepw', { name => 'successor', password => 'secret' });
-	poll_until(sub { $etcd->proxy(1, 'status') =~ /^ok freeze/ }, 10) // die 'no login';
-	poll_until(sub { 0 }, 3.5);
+	poll_until(sub { $etcd->proxy(1, 'status') =~ /^ok freeze/ }) // die 'no login';
+	Time::HiRes::sleep(3.5);
 	$etcd->proxy(1, 'pass');
 	goes_on(@server, 'slow login');
 	$server[0]->stop('immediate');

@@ -1,5 +1,7 @@
 # The connection for watches fails while calls work, as it can behind a TCP balancer. A free lock must
 # still reach its waiter long before the periodic check, which comes every 15 seconds.
+#
+# This file runs alone: it checks that a handover takes at most half the session timeout.
 
 use strict;
 use warnings;
@@ -96,12 +98,12 @@ sub slowest_handover
 	{
 		$holder->query(q{SELECT zk_lock_acquire('job')});
 		write_file("$dir/$fault", '');
-		poll_until(sub { !-e "$dir/forget" }, 10) // die 'the balancer does not run';
+		poll_until(sub { !-e "$dir/forget" }) // die 'the balancer does not run';
 		$waiter->send(q{SELECT zk_lock_acquire('job')});
-		nodes_become($etcd, 'job', 2, 10) // die 'no waiter';
+		nodes_become($etcd, 'job', 2) // die 'no waiter';
 		$holder->query(q{SELECT zk_lock_release('job')});
 		my $released = time;
-		$waiter->wait(30) // die 'no handover';
+		$waiter->wait // die 'no handover';
 		$slowest = time - $released if time - $released > $slowest;
 		$waiter->query(q{SELECT zk_lock_release('job')});
 	}
@@ -121,7 +123,7 @@ is(logged('does not answer'), 1, 'the log names the cause once');
 unlink "$dir/block";
 
 cmp_ok(slowest_handover('refuse'), '<', 4.5, 'etcd refuses watches: likewise');
-ok(defined poll_until(sub { logged('permission denied') > 0 }, 10), 'the log has the refusal');
+ok(defined poll_until(sub { logged('permission denied') > 0 }), 'the log has the refusal');
 like(sql($node, 'SELECT trouble FROM zk_session'), qr/watches on etcd failed/, 'and so has zk_session');
 is(logged('permission denied'), 1, 'it is logged once');
 

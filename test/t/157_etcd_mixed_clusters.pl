@@ -24,7 +24,7 @@ sub set_hosts
 sub trouble_becomes
 {
 	my ($pattern) = @_;
-	return defined poll_until(sub { sql($node, 'SELECT trouble FROM zk_session') =~ $pattern }, 20);
+	return defined poll_until(sub { sql($node, 'SELECT trouble FROM zk_session') =~ $pattern });
 }
 
 # No majority.
@@ -44,13 +44,13 @@ wait_for_lease($node);
 my $holder = ZkTest::Session->new($node);
 my $token = $holder->query(q{SELECT zk_lock_acquire('job')});
 is(scalar contenders($etcd, 'job'), 1, 'after a reload the lock is taken in the cluster of the majority');
-ok(defined poll_until(sub { log_since($node, $offset) =~ /members of another etcd cluster, which are not used/ }, 10), 'the log names the stray member');
+ok(defined poll_until(sub { log_since($node, $offset) =~ /members of another etcd cluster, which are not used/ }), 'the log names the stray member');
 
 move_to($etcd, $node, $_) foreach 2, 1;
 is($holder->query(q{SELECT zk_fencing_token('job')}), $token, 'a failover skips the stray member and keeps the lock');
 
 shut_out($etcd, 1, 2);
-ok(defined poll_until(sub { sql($node, q{SELECT coalesce(lease_left, '0') = '0' FROM zk_session}) eq 't' }, 20), 'only the stray member can be reached: the lease lapses');
+ok(defined poll_until(sub { sql($node, q{SELECT coalesce(lease_left, '0') = '0' FROM zk_session}) eq 't' }), 'only the stray member can be reached: the lease lapses');
 is(members($stray), '', 'and the server does not move there');
 $holder->quit;
 

@@ -19,12 +19,12 @@ sub outage
 	my $start = -s $node->logfile;
 	my $failures = session('heartbeat_failures');
 	$cause->();
-	poll_until(sub { log_since($node, $start) =~ /lease lapsed/ && session('state') eq 'connecting' }, 20) // die 'no lapse';
+	poll_until(sub { log_since($node, $start) =~ /lease lapsed/ && session('state') eq 'connecting' }) // die 'no lapse';
 
 	# 30 heartbeats are about two session timeouts, in which every server is tried again.
 	my $offset = -s $node->logfile;
 	my %states;
-	ok(defined poll_until(sub { $states{ session('state') } = 1; session('heartbeat_failures') >= $failures + 30 }, 60),
+	ok(defined poll_until(sub { $states{ session('state') } = 1; session('heartbeat_failures') >= $failures + 30 }),
 		"$what: failed heartbeats are counted");
 	is(join(',', sort keys %states), 'connecting', "$what: the state stays connecting");
 	isnt(session('trouble'), '', "$what: trouble has a cause");
@@ -37,8 +37,8 @@ sub outage
 
 	$offset = -s $node->logfile;
 	$cure->();
-	wait_for_lease($node, 60);
-	ok(defined poll_until(sub { session(q{state || coalesce(trouble, '')}) eq 'connected' }, 10), "$what: afterwards the state is connected, without trouble");
+	wait_for_lease($node);
+	ok(defined poll_until(sub { session(q{state || coalesce(trouble, '')}) eq 'connected' }), "$what: afterwards the state is connected, without trouble");
 	like(log_since($node, $offset), qr/connected again|session 0x\w+, timeout/, "$what: and the log reports the recovery");
 	return;
 }

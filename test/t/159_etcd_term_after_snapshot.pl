@@ -29,7 +29,7 @@ sub write_to
 sub next_heartbeat
 {
 	my $beats = heartbeats($etcd, $node);
-	poll_until(sub { heartbeats($etcd, $node) > $beats }, 30) // die 'no heartbeat';
+	poll_until(sub { heartbeats($etcd, $node) > $beats }) // die 'no heartbeat';
 	return;
 }
 
@@ -56,7 +56,7 @@ SKIP:
 	$etcd->v3_ok('maintenance/transfer-leadership', { targetID => $id }, node => $leader);
 	write_to($successor, 250);
 	$etcd->thaw_node($home);
-	ok(defined poll_until(sub { sql($node, 'SELECT lease_replacements FROM zk_session') > 0 }, 30), 'the lease of the former leader is replaced');
+	ok(defined poll_until(sub { sql($node, 'SELECT lease_replacements FROM zk_session') > 0 }), 'the lease of the former leader is replaced');
 	like(ZkProcess::read_file($etcd->_log_file($home)), qr/appl(?:ying|ied) snapshot/, 'the member has caught up by snapshot');
 	is($holder->query(q{SELECT zk_fencing_token('held')}), $token, 'the lock is kept');
 }

@@ -28,26 +28,26 @@ sub warnings_logged { return scalar(() = log_since($node, 0) =~ /zklock: 1600 lo
 sub wait_for_checks
 {
 	my $beats = heartbeats($etcd, $node);
-	poll_until(sub { heartbeats($etcd, $node) >= $beats + 6 }, 30) // die 'no heartbeats';
+	poll_until(sub { heartbeats($etcd, $node) >= $beats + 6 }) // die 'no heartbeats';
 	return;
 }
 
-is($holder->query(q{SELECT count(zk_lock_acquire('lock ' || i)) FROM generate_series(1, 1600) i}, 120), 1600, '1,600 locks at T = 10 s');
+is($holder->query(q{SELECT count(zk_lock_acquire('lock ' || i)) FROM generate_series(1, 1600) i}), 1600, '1,600 locks at T = 10 s');
 wait_for_checks();
 is(warnings_logged(), 0, 'no warning without authentication');
 
 $etcd->enable_auth('root');
 if ($quadratic)
 {
-	ok(defined poll_until(sub { warnings_logged() }, 40), 'a warning when the user has a limited role');
-	ok(defined poll_until(sub { sql($node, 'SELECT trouble FROM zk_session') =~ /too many to keep/ }, 40), 'zk_session has it, too');
+	ok(defined poll_until(sub { warnings_logged() }), 'a warning when the user has a limited role');
+	ok(defined poll_until(sub { sql($node, 'SELECT trouble FROM zk_session') =~ /too many to keep/ }), 'zk_session has it, too');
 }
 wait_for_checks();
 is(warnings_logged(), $quadratic ? 1 : 0, $quadratic ? 'it is logged once' : 'no warning on a version that moves keys in linear time');
 
 $node->restart;
 my $status = qr/zklock: etcd (?:3\.\S+ at|does not show its status)/;
-ok(defined poll_until(sub { log_since($node, 0) =~ /.*worker started.*?$status/s && (() = log_since($node, 0) =~ /$status/g) >= 2 }, 20),
+ok(defined poll_until(sub { log_since($node, 0) =~ /.*worker started.*?$status/s && (() = log_since($node, 0) =~ /$status/g) >= 2 }),
 	'the log has the version, or says that the user may not see it');
 $node->stop('immediate');
 done_testing();

@@ -22,13 +22,13 @@ $holder->query(q{SELECT zk_lock_acquire('next door', 'write')});
 $etcd->put("$directory/$_", 'x' x 1_400_000) foreach 10 .. 59;
 $reader->send(q{SELECT zk_lock_acquire('long values', 'read')});
 $other_reader->send(q{SELECT zk_lock_acquire('next door', 'read')});
-ok(defined poll_until(sub { sql($node, q{SELECT ahead FROM zk_locks WHERE name = 'long values'}) eq '50' }, 20),
+ok(defined poll_until(sub { sql($node, q{SELECT ahead FROM zk_locks WHERE name = 'long values'}) eq '50' }),
 	'the reader counts the contenders ahead of it');
 $holder->query(q{SELECT zk_lock_release('next door')});
-like($other_reader->wait(5) // 'nothing', qr/^\d+$/, 'a reader of another lock is granted');
+like($other_reader->wait // 'nothing', qr/^\d+$/, 'a reader of another lock is granted');
 
 my $before = sql($node, 'SELECT requests FROM zk_session');
-poll_until(sub { 0 }, 2);
+sleep 2;
 cmp_ok(sql($node, 'SELECT requests FROM zk_session') - $before, '<', 60, 'the worker does not send requests in a loop');
 
 # The first queries are the slowest, because etcd's memory grows. ZK003 is then the correct result.
@@ -38,12 +38,12 @@ poll_until(
 	sub {
 		$answer = $holder->query(q{SELECT count(*) > 0 AND bool_or(holds) FROM zk_lock_queue('long values')});
 		return $answer !~ /ZK003: etcd did not answer a query/;
-	}, 30);
+	});
 is($answer, 't', 'zk_lock_queue shows the holder');
 is(sql($node, q{SELECT zk_lock_break('long values', '100 ms')}), 'deleted', 'zk_lock_break deletes the holder');
 
 $etcd->delete("$directory/$_") foreach 10 .. 59;
-like($reader->wait(20) // 'nothing', qr/^\d+$/, 'the reader is granted when the keys are deleted');
+like($reader->wait // 'nothing', qr/^\d+$/, 'the reader is granted when the keys are deleted');
 is(sql($node, 'SELECT expiries, lapses FROM zk_session'), '0|0', 'the lease never lapsed');
 $_->quit foreach $holder, $other_reader, $reader;
 

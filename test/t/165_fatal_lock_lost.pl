@@ -55,14 +55,14 @@ foreach my $database (qw(utf8 latin1))
 			if ($about{busy})
 			{
 				$holder->send($about{busy});
-				poll_until(sub { $operator->query("SELECT wait_event FROM pg_stat_activity WHERE pid = $pid") eq 'PgSleep' }, 20)
+				poll_until(sub { $operator->query("SELECT wait_event FROM pg_stat_activity WHERE pid = $pid") eq 'PgSleep' })
 				  // die "$what: not busy";
 			}
 
 			my $offset = -s $node->logfile;
 			is($operator->query(q{SELECT zk_lock_break('café')}), 'released', "$what: the lock is broken");
-			ok(defined poll_until(sub { !kill 0, $pid }, 20), "$what: the backend exits");
-			like($about{busy} ? $holder->wait(10) : $holder->query('SELECT 1'),
+			ok(defined poll_until(sub { !kill 0, $pid }), "$what: the backend exits");
+			like($about{busy} ? $holder->wait : $holder->query('SELECT 1'),
 				qr/FATAL:  ZK001: terminating connection because lock "café" is lost\nDETAIL:  It was taken away by .*rené/,
 				"$what: the client gets the code, the name and the reason");
 			my @logged = log_since($node, $offset) =~ /FATAL:  ZK001: .* lock "caf.{1,2}" is lost\n.*DETAIL:  It was taken away/g;
@@ -81,7 +81,7 @@ sub OverTcp::connstr { my ($self, $database) = @_; return "host=127.0.0.1 port=$
 	my $holder = ZkTest::Session->new(bless({ port => $node->port }, 'OverTcp'), database => 'utf8');
 	$holder->query(q{BEGIN; INSERT INTO work VALUES ('x'); SELECT zk_xact_lock_acquire('tcp')});
 	lose($zk, 'tcp');
-	ok(defined poll_until(sub { !kill 0, $holder->backend }, 20), 'TCP: the backend exits');
+	ok(defined poll_until(sub { !kill 0, $holder->backend }), 'TCP: the backend exits');
 	like($holder->query('COMMIT'), qr/FATAL:  ZK001: terminating connection because lock "tcp" is lost/, 'TCP: FATAL ZK001');
 }
 

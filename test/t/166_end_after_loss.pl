@@ -69,14 +69,14 @@ foreach my $acquire (qw(zk_xact_lock_acquire zk_lock_acquire))
 				$wire->query("BEGIN; SELECT $acquire('job'); INSERT INTO work VALUES ('x'); SAVEPOINT s");
 				outcome($portals{$portal}->($wire)) eq 'none T' or die "$portal cannot be opened";
 				lose($zk, 'job');
-				poll_until(sub { $operator->query(q{SELECT state FROM zk_locks WHERE name = 'job'}) eq 'lost' }, 20)
+				poll_until(sub { $operator->query(q{SELECT state FROM zk_locks WHERE name = 'job'}) eq 'lost' })
 				  // die 'the loss is not noticed';
 
 				my $answer = $protocols{$protocol}->($wire, $command);
 				$got{$command} = outcome($answer);
 				$after{ outcome($wire->extended('ROLLBACK')) }++ if $answer->{status} ne 'I';
 				$after{ outcome($wire->extended($_)) }++ foreach 'SELECT zk_lock_release_all()', 'SELECT 1';
-				poll_until(sub { $operator->query('SELECT count(*) FROM zk_locks') eq '0' }, 20) // die 'the entry stays';
+				poll_until(sub { $operator->query('SELECT count(*) FROM zk_locks') eq '0' }) // die 'the entry stays';
 			}
 			is_deeply(\%got, \%commands, "$acquire, $portal, $protocol: errors and transaction status");
 			is(join(', ', keys %after), 'none I', "$acquire, $portal, $protocol: the connection is usable afterwards");

@@ -48,7 +48,7 @@ sub start_program
 	$statement =~ s/#/$number/g;
 	$holder->query("BEGIN; SELECT zk_xact_lock_acquire('$lock'); INSERT INTO work VALUES ('x')");
 	$holder->send($statement);
-	poll_until(sub { -s $file }, 30) // die "does not run: $statement";
+	poll_until(sub { -s $file }) // die "does not run: $statement";
 	return { lock => $lock, holder => $holder, program => slurp_file($file) + 0 };
 }
 
@@ -61,9 +61,9 @@ foreach my $fault ('node deleted', 'lapse')
 	foreach my $what (sort keys %runs)
 	{
 		my ($lock, $holder, $program) = @{ $runs{$what} }{qw(lock holder program)};
-		ok(defined poll_until(sub { (process_state($program) // 'Z') =~ /^Z?$/ }, 20), "$fault, $what: the program is stopped")
+		ok(defined poll_until(sub { (process_state($program) // 'Z') =~ /^Z?$/ }), "$fault, $what: the program is stopped")
 		  or kill 'KILL', $program;
-		like($holder->wait(20) // 'no answer', qr/ERROR:  ZK001: lock "$lock" is lost/, "$fault, $what: ZK001");
+		like($holder->wait // 'no answer', qr/ERROR:  ZK001: lock "$lock" is lost/, "$fault, $what: ZK001");
 		is($holder->query('ROLLBACK; SELECT 1'), 1, "$fault, $what: the connection is usable");
 		$holder->quit;
 	}
@@ -109,13 +109,13 @@ foreach my $language (sort keys %loops)
 			wait_for_full_lease($node);
 			$holder->query("SELECT zk_lock_acquire('$lock')");
 			$holder->send("CALL retry_$language(\$\$INSERT INTO work VALUES ('$lock')\$\$, 10000)");
-			poll_until(sub { rows($node, $lock) > 0 }, 20) // die "$lock: the loop does not run";
+			poll_until(sub { rows($node, $lock) > 0 }) // die "$lock: the loop does not run";
 			if ($fault eq 'lapse') { $zk->proxy(1, 'freeze'); }
 			else { lose($zk, $lock); }
-			like($holder->wait(30) // 'no answer', qr/(?:FATAL|ERROR):  ZK001: .*lock "$lock" is lost/, "$lock: the loop is ended");
+			like($holder->wait // 'no answer', qr/(?:FATAL|ERROR):  ZK001: .*lock "$lock" is lost/, "$lock: the loop is ended");
 			$zk->proxy(1, 'pass');
 			$holder->kill_client;
-			ok(defined poll_until(sub { !kill 0, $holder->backend }, 20), "$lock: the backend exits");
+			ok(defined poll_until(sub { !kill 0, $holder->backend }), "$lock: the backend exits");
 		}
 
 		# The rollback releases a transaction-level lock, so the next round may acquire it again.
@@ -128,12 +128,12 @@ foreach my $language (sort keys %loops)
 		$holder->send("CALL retry_$language(\$\$SELECT zk_xact_lock_acquire('$lock'); "
 			  . "SELECT pg_advisory_xact_lock(1); INSERT INTO work VALUES ('$lock')\$\$, 40)");
 		my $waits = sub { sql($node, q{SELECT max(virtualtransaction) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted}) };
-		poll_until($waits, 20) // die "$lock: does not wait";
+		poll_until($waits) // die "$lock: does not wait";
 		my $first = $waits->();
 		lose($zk, $lock);
-		poll_until(sub { my $now = $waits->(); $now && $now ne $first }, 20) // die "$lock: does not try again";
+		poll_until(sub { my $now = $waits->(); $now && $now ne $first }) // die "$lock: does not try again";
 		$blocker->quit;
-		is($holder->wait(60), '', "$lock: a loop that acquires the lock again goes on");
+		is($holder->wait, '', "$lock: a loop that acquires the lock again goes on");
 		cmp_ok(rows($node, $lock), '>', 30, "$lock: and commits");
 		$holder->quit;
 	}

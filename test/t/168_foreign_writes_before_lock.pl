@@ -80,7 +80,7 @@ foreach my $statement (sort keys %is_foreign)
 	$holder->send('COMMIT');
 	waits_behind_others($observer, $holder) or die "$statement: COMMIT does not wait";
 	lose($zk, 'job');
-	my $answer = $holder->wait(20) // 'no answer';
+	my $answer = $holder->wait // 'no answer';
 	like($answer, qr/ERROR:  ZK001/, "$statement: COMMIT fails");
 	is($answer =~ /Foreign servers may have committed/ ? 1 : 0, $is_foreign{$statement},
 		"$statement: the detail mentions foreign servers only if they were written to");

@@ -62,9 +62,9 @@ foreach my $what (sort keys %holds)
 		  . "CREATE OR REPLACE FUNCTION version_of_schema() RETURNS int LANGUAGE sql AS 'SELECT $version'; $release");
 	$next->send(q{BEGIN; SELECT zk_xact_lock_acquire('migrate') > 0; COMMIT; SELECT version_of_schema(); }
 		  . 'BEGIN; LOCK TABLE work NOWAIT; COMMIT');
-	nodes_become($zk, 'migrate', 2, 20) // die "$what: no waiter";
+	nodes_become($zk, 'migrate', 2) // die "$what: no waiter";
 	is($holder->query('SET LOCAL slow.after_commit = 1000; COMMIT'), '', "$what: COMMIT");
-	is($next->wait(20), "t\n$version", "$what: the next holder has the new definition, and can lock the table");
+	is($next->wait, "t\n$version", "$what: the next holder has the new definition, and can lock the table");
 	$_->quit foreach $holder, $next;
 }
 
@@ -76,7 +76,7 @@ foreach my $what (sort keys %holds)
 	$holder->query(q{SELECT zk_lock_acquire('leader')});
 	foreach my $statements ('LISTEN jobs', 'UNLISTEN jobs', 'BEGIN; LISTEN jobs; SELECT FROM work LIMIT 0; COMMIT', 'UNLISTEN *')
 	{
-		is($holder->query($statements, 20), '', "$statements: does not wait");
+		is($holder->query($statements), '', "$statements: does not wait");
 	}
 	foreach my $statements ('LISTEN jobs; NOTIFY jobs', q{SELECT pg_notify('jobs', ''); LISTEN jobs}, 'NOTIFY jobs')
 	{
@@ -84,7 +84,7 @@ foreach my $what (sort keys %holds)
 		$holder->send('COMMIT');
 		ok(waits_behind_others($observer, $holder), "$statements: waits");
 		lose($zk, 'leader');
-		like($holder->wait(20) // 'no answer', qr/ERROR:  ZK001/, "$statements: until the lock is lost");
+		like($holder->wait // 'no answer', qr/ERROR:  ZK001/, "$statements: until the lock is lost");
 	}
 	$_->quit foreach $gate, $observer, $holder;
 }

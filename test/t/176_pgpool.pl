@@ -58,7 +58,7 @@ sub start_pgpool
 	write_file("$dir/pgpool.conf", $example . join '', map { "$_ = '$settings{$_}'\n" } sort keys %settings);
 	write_file("$dir/pcp.conf", '');
 	start_kept($dir, "$dir/log", 'env', '-C', $dir, $program, '-n', '-f', "$dir/pgpool.conf", '-F', "$dir/pcp.conf");
-	poll(sub { (read_file("$dir/log") // '') =~ /successfully started/ }, 60) or die 'Pgpool-II does not start: ' . read_file("$dir/log");
+	poll(sub { (read_file("$dir/log") // '') =~ /successfully started/ }) or die 'Pgpool-II does not start: ' . read_file("$dir/log");
 	return bless { port => $port, dir => $dir }, 'Pgpool';
 }
 
@@ -73,7 +73,7 @@ foreach my $router ([ 'example', $pgpool ], [ 'with a list of functions', $pgpoo
 		my $name = "$router->[0], $request";
 		my ($out, $err) = run_command([ 'psql', '-XAtq', '-d', $router->[1]->connstr('postgres'), map { ('-c', $_) } $which_server, $request, $which_server ]);
 		like($out, qr/\Astandby\n\d+\nprimary\z/, "$name: the lock and later reads go to the primary") or diag $err;
-		ok(defined poll_until(sub { sql($primary, 'SELECT count(*) FROM zk_locks') == 0 }, 30), "$name: no lock outlives the client");
+		ok(defined poll_until(sub { sql($primary, 'SELECT count(*) FROM zk_locks') == 0 }), "$name: no lock outlives the client");
 	}
 }
 

@@ -115,11 +115,11 @@ like(query($admin{sql_ascii}, "SELECT zk_lock_acquire('.x" . '請' x 30 . "')"),
 
 my $waiter = session('utf8');
 $waiter->send(bytes_of(q{SELECT zk_xact_lock_acquire('n/請求')}));
-poll_until(sub { query($utf8, 'SELECT count(*) FROM zk_lock_blockers') eq '1' }, 30) // die 'no waiter';
+poll_until(sub { query($utf8, 'SELECT count(*) FROM zk_lock_blockers') eq '1' }) // die 'no waiter';
 is(query($admin{sql_ascii}, 'SELECT name FROM zk_lock_blockers'), 'n/請求', 'zk_lock_blockers shows the wait in SQL_ASCII');
 is(query($admin{latin1}, 'SELECT name FROM zk_lock_blockers'), '.n/\u8ACB\u6C42', 'and in LATIN1');
 is(query(session('latin1', "jos\xe9"), 'SELECT zk_lock_break(name) FROM zk_lock_blockers'), 'released', 'zk_lock_break accepts that name');
-like($waiter->wait(30), qr/^\d+$/, 'and frees the right lock');
+like($waiter->wait, qr/^\d+$/, 'and frees the right lock');
 like(query($utf8, q{SELECT zk_lock_release('n/請求')}), qr/taken away by user "josé" of server "Zürich東"/, 'the holder learns the role and the server');
 query($utf8, 'SELECT zk_lock_release_all()');
 

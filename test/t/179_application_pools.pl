@@ -44,7 +44,7 @@ my @scenes = (
 		$client->must('begin');
 		$client->must(query => $insert, 'abandoned');
 		lose($zk, 'job', $node);
-		poll_until(sub { process_state($pid) eq '' }, 30) // die 'the backend does not exit';
+		poll_until(sub { process_state($pid) eq '' }) // die 'the backend does not exit';
 	} ]);
 
 sub run_scenes
@@ -63,7 +63,7 @@ sub run_scenes
 		# A pool may report that the connection was broken.
 		my $answer = $client->call('release');
 		is($answer, 'ok', "$name: the connection is returned") if $keeps_connection;
-		ok(defined poll_until(sub { sql($node, 'SELECT count(*) FROM zk_locks') == 0 }, 30), "$name: all locks are released before the next borrower comes");
+		ok(defined poll_until(sub { sql($node, 'SELECT count(*) FROM zk_locks') == 0 }), "$name: all locks are released before the next borrower comes");
 		$client->must('borrow');
 		is($client->call(query => $insert, 'next'), 1, "$name: the next borrower can work");
 		is($client->call(query => 'SELECT pg_backend_pid()'), $pid, "$name: on the same connection") if $keeps_connection;
@@ -76,7 +76,7 @@ sub run_scenes
 	$client->must(query => 'SELECT zk_lock_acquire(?)', 'job');
 	$client->must(query => q{SELECT set_config('search_path', ?, false)}, 'pg_catalog');
 	$client->call('release');
-	ok(defined poll_until(sub { sql($node, 'SELECT count(*) FROM zk_locks') == 0 }, 30), "$driver: a failed reset closes the connection");
+	ok(defined poll_until(sub { sql($node, 'SELECT count(*) FROM zk_locks') == 0 }), "$driver: a failed reset closes the connection");
 	$client->must('borrow');
 	is($client->call(query => 'SELECT zk_lock_is_held(?)', 'job'), 'false', "$driver: and the pool opens a new one");
 	return;

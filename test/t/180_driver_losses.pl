@@ -74,7 +74,7 @@ sub run_scenes
 	my $pid = $client->must(query => 'SELECT pg_backend_pid()');
 	begin_work($client, 'zk_xact_lock_acquire', 'lost');
 	lose($zk, 'job', $node);
-	poll_until(sub { process_state($pid) eq '' }, 30) // die 'the backend does not exit';
+	poll_until(sub { process_state($pid) eq '' }) // die 'the backend does not exit';
 	my $answer = $client->call('commit');
 	note "$driver: $answer";
 	like($answer, qr/^error (?:ZK001|08\w{3}|none) /, "$driver, idle holder: commit fails with ZK001 or a connection error");

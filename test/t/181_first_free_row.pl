@@ -27,7 +27,7 @@ my $own_locks = q{SELECT string_agg(name, ' ' ORDER BY name) FROM zk_locks WHERE
 sub roll_back
 {
 	$_->query('ROLLBACK') foreach @_;
-	poll_until(sub { sql($node, 'SELECT count(*) FROM zk_locks') == 0 }, 30) // die 'locks are left';
+	poll_until(sub { sql($node, 'SELECT count(*) FROM zk_locks') == 0 }) // die 'locks are left';
 	return;
 }
 
@@ -59,9 +59,9 @@ $first->query('SELECT pg_advisory_lock(1); BEGIN; SELECT take_next_job()');
 $second->send('BEGIN; SELECT take_after_pause()');
 ok(waits_behind_others($first, $second), 'a worker has an old snapshot');
 $first->query('UPDATE job SET done = true WHERE id = 40; COMMIT');
-nodes_become($zk, 'job/40', 0, 30) // die 'the lock is not released';
+nodes_become($zk, 'job/40', 0) // die 'the lock is not released';
 $first->query('SELECT pg_advisory_unlock(1)');
-is($second->wait(30), 37, 'it skips the job that was finished meanwhile');
+is($second->wait, 37, 'it skips the job that was finished meanwhile');
 roll_back($second);
 
 $_->send(<<'END') foreach $first, $second;
@@ -77,7 +77,7 @@ BEGIN
 	END LOOP;
 END $$
 END
-is($_->wait(60), '', 'a worker runs until no job is left') foreach $first, $second;
+is($_->wait, '', 'a worker runs until no job is left') foreach $first, $second;
 is(sql($node, 'SELECT count(*), count(DISTINCT job) FROM run'), '39|39', 'each job ran once');
 is($first->query('SELECT take_next_job() IS NULL'), 't', 'then the function returns NULL');
 

@@ -14,10 +14,10 @@ sql($node{a}, 'CREATE ROLE batch LOGIN; GRANT EXECUTE ON ALL ROUTINES IN SCHEMA 
 my $batch = ZkTest::Session->new($node{a}, user => 'batch');
 my $other = ZkTest::Session->new($node{b});
 
-is($batch->query(q{SELECT count(zk_lock_acquire('many/' || i)) FROM generate_series(1, 1024) i}, 180), '1024', 'one backend holds 1,024 locks');
+is($batch->query(q{SELECT count(zk_lock_acquire('many/' || i)) FROM generate_series(1, 1024) i}), '1024', 'one backend holds 1,024 locks');
 like($batch->query(q{SELECT zk_lock_acquire('one more')}), qr/ERROR:  53400: too many zklock locks for one backend/, 'its cap still applies');
 is($batch->query('SELECT zk_lock_release_all()'), '1024', 'it releases them');
-is(nodes_left($zk, 60), 0, 'and no contender is left');
+is(nodes_left($zk, $PostgreSQL::Test::Utils::timeout_default), 0, 'and no contender is left');
 
 foreach my $components (9, 128)
 {
@@ -27,7 +27,7 @@ foreach my $components (9, 128)
 	is($other->query("SELECT server FROM zk_lock_queue('$name')"), 'a', "$components components: the queue shows the holder");
 	is($batch->query("SELECT zk_fence_once('$name', '2020-01-01Z', $token)"), 't', "$components components: the token fences");
 	$other->send("SELECT zk_lock_acquire('$name') > $token");
-	ok(defined poll_until(sub { sql($node{b}, 'SELECT name FROM zk_lock_blockers') eq $name }, 30), "$components components: the wait is shown");
+	ok(defined poll_until(sub { sql($node{b}, 'SELECT name FROM zk_lock_blockers') eq $name }), "$components components: the wait is shown");
 	$batch->query('SELECT zk_lock_release_all()');
 	is($other->wait, 't', "$components components: the waiter gets a higher token");
 	$other->query('SELECT zk_lock_release_all()');
@@ -49,7 +49,7 @@ foreach my $components (9, 128)
 }
 
 # On ZooKeeper each component is a node, and each counts against the role's allowance.
-my $answer = $batch->query(q{SELECT cardinality(zk_xact_locks_try_acquire(array_agg('deep' || i || repeat('/d', 120)))) FROM generate_series(1, 1000) i}, 180);
+my $answer = $batch->query(q{SELECT cardinality(zk_xact_locks_try_acquire(array_agg('deep' || i || repeat('/d', 120)))) FROM generate_series(1, 1000) i});
 like($answer, on_etcd() ? qr/^1000$/ : qr/ERROR:  53400: too many new lock names/, 'a flood of deep names meets the allowance, where there are directories');
 is(sql($node{a}, 'SELECT lapses, expiries FROM zk_session'), '0|0', 'and the session is not disturbed');
 

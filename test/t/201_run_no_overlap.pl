@@ -100,7 +100,7 @@ like($impatient->stdout, qr/^overlap/, 'control: different grace periods overlap
 is($undisturbed->status, 0, 'a command can run for several grace periods');
 is($second{undisturbed}->status, 0, 'its successor runs');
 like($second{undisturbed}->stdout, qr/^alone/, 'after it');
-is(nodes_left($zk, 20), 0, 'no lock stays');
+is(nodes_left($zk, $PostgreSQL::Test::Utils::timeout_default), 0, 'no lock stays');
 
 $zk->proxy(1, 'pass');
 $network->stop;

@@ -29,7 +29,7 @@ sub counts
 sub becomes
 {
 	my ($query, $expected, $what) = @_;
-	poll_until(sub { $monitor->query($query) eq $expected }, 30);
+	poll_until(sub { $monitor->query($query) eq $expected });
 	is($monitor->query($query), $expected, $what);
 	return;
 }
@@ -133,7 +133,7 @@ $holder->query(q{SELECT zk_lock_release('many/zzz'); SELECT zk_tick_reset('many/
 my @listers = map { ZkTest::Session->new($node_b, user => 'monitor') } 1 .. 3;
 $_->send(q{SELECT string_agg(DISTINCT (SELECT count(DISTINCT name) || '/' || count(*) FROM zk_cluster_jobs('many/', 1000 + i)), ' ')
 	FROM generate_series(1, 5) i}) foreach @listers;
-is($_->wait(60), '400/400', 'a concurrent listing has each name once') foreach @listers;
+is($_->wait, '400/400', 'a concurrent listing has each name once') foreach @listers;
 $_->quit foreach @listers;
 
 # With a slow network the requests of one page are in flight together, and no more.
@@ -153,7 +153,7 @@ $zk->proxy(1, 'delay', 0);
 
 $zk->proxy(1, 'lose_reply', on_etcd() ? 'read' : 12);
 my $after_loss;
-poll_until(sub { ($after_loss = counts(q{zk_cluster_locks('many/')})) !~ /ZK003/ }, 60);
+poll_until(sub { ($after_loss = counts(q{zk_cluster_locks('many/')})) !~ /ZK003/ });
 is($after_loss, '400|400', 'a lost reply gives an error or the whole list');
 like($zk->proxy(1, 'status'), qr/fired=1/, 'the reply was lost');
 

@@ -40,7 +40,7 @@ while (my ($name, $entry) = splice @entries, 0, 2)
 	}
 	is(pos $example, length $example, "$name: the whole example was run");
 	$session->query('DISCARD ALL');
-	poll_until(sub { $session->query('SELECT count(*) FROM zk_locks') eq '0' }, 30) // die 'a lock is not released';
+	poll_until(sub { $session->query('SELECT count(*) FROM zk_locks') eq '0' }) // die 'a lock is not released';
 }
 
 my %equivalent = slurp_file('doc/applications.md') =~ /^\| `(pg_\w*advisory.*?)` \| `(.*)` \|$/mg;
@@ -60,7 +60,7 @@ foreach my $call (sort grep { !/unlock/ } keys %equivalent)
 		is($session->query($held), $modes, "$call: in the same mode");
 		is($session->query("COMMIT; $held"), $unlock ? $modes : '|', "$call: with the same scope");
 		like($session->query("SELECT $unlock, $equivalent{$unlock}"), qr/^(?:t\|t|\|1)$/, "$call: $unlock releases both") if $unlock;
-		poll_until(sub { $session->query('SELECT count(*) FROM zk_locks') eq '0' }, 30) // die 'a lock is not released';
+		poll_until(sub { $session->query('SELECT count(*) FROM zk_locks') eq '0' }) // die 'a lock is not released';
 	}
 }
 

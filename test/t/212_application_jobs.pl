@@ -44,7 +44,7 @@ sub command
 sub await_activity
 {
 	my ($condition, $count) = @_;
-	return poll_until(sub { sql($node, "SELECT count(*) FROM pg_stat_activity WHERE $condition") == $count }, 30) // die "no $count with $condition";
+	return poll_until(sub { sql($node, "SELECT count(*) FROM pg_stat_activity WHERE $condition") == $count }) // die "no $count with $condition";
 }
 
 # Each loses the lock during the work, and returns the program's next line.
@@ -81,7 +81,7 @@ sub run_scenes
 	my $holder = ZkTest::Session->new($node);
 	$holder->query("SELECT zk_lock_acquire('$lock')");
 	$job->start('terminate');
-	ok(defined nodes_become($zk, $lock, 2, 60), "$driver: the job waits for the lock");
+	ok(defined nodes_become($zk, $lock, 2), "$driver: the job waits for the lock");
 	$holder->quit;
 	is($job->answer, 'working', "$driver: then it works");
 	is($job->call(''), 'done', "$driver: and finishes");
@@ -100,7 +100,7 @@ sub run_scenes
 	$job->must('terminate');
 	is($job->call('SELECT 1 / 0'), 'error 22012', "$driver: another error is not retried");
 	is($committed->(), 0, "$driver: failed jobs commit nothing");
-	ok(defined nodes_become($zk, $lock, 0, 30), "$driver: the lock is released");
+	ok(defined nodes_become($zk, $lock, 0), "$driver: the lock is released");
 	return;
 }
 

@@ -25,7 +25,7 @@ sub becomes
 {
 	my ($query, $expected, $what) = @_;
 	my $answer;
-	poll_until(sub { ($answer = $watcher->query($query)) eq $expected }, 30);
+	poll_until(sub { ($answer = $watcher->query($query)) eq $expected });
 	return is($answer, $expected, $what);
 }
 
@@ -34,7 +34,7 @@ sub release_all
 	$_->query('SELECT zk_lock_release_all()') foreach $one, $other;
 	foreach my $session ($one, $other)
 	{
-		poll_until(sub { $session->query('SELECT locks_used FROM zk_session') eq '0' }, 30) // die 'entries remain';
+		poll_until(sub { $session->query('SELECT locks_used FROM zk_session') eq '0' }) // die 'entries remain';
 	}
 	return;
 }
@@ -80,7 +80,7 @@ my $entries = q{SELECT string_agg(split_part(name, '/', 2) || ' ' || state, ',' 
 	$other->query(q{SELECT zk_lock_acquire('wait/003'), zk_lock_acquire('wait/006')});
 	$zk->proxy(1, 'delay', 30);
 	$one->send('SELECT cardinality(zk_locks_acquire(' . names('wait', 9) . '))');
-	poll_until(sub { $watcher->query('SELECT count(*) FROM zk_locks WHERE ahead > 0') eq '1' }, 30) // die 'no wait';
+	poll_until(sub { $watcher->query('SELECT count(*) FROM zk_locks WHERE ahead > 0') eq '1' }) // die 'no wait';
 	is($watcher->query($entries), '001 held,002 held,003 waiting', 'later names are gone before the wait begins');
 	is(join(',', map { scalar contenders($zk, "wait/00$_") } 1 .. 9), '1,1,2,0,0,1,0,0,0', 'also at the coordinator');
 	$zk->proxy(1, 'delay', 0);
@@ -88,7 +88,7 @@ my $entries = q{SELECT string_agg(split_part(name, '/', 2) || ' ' || state, ',' 
 	$other->query(q{SELECT zk_lock_release('wait/003'), zk_lock_release('wait/009')});
 	becomes($entries, '001 held,002 held,003 held,004 held,005 held,006 waiting', 'it goes on to the next taken name');
 	$other->query(q{SELECT zk_lock_release('wait/006')});
-	is($one->wait(30), 9, 'and gets all');
+	is($one->wait, 9, 'and gets all');
 	my $stats = q{SELECT sum(acquired), max(acquired), sum(waited), sum(busy), sum(cancelled), sum(released) FROM zk_lock_stats WHERE name ~ '^wait/'};
 	becomes($stats, '9|1|2|0|0|0', 'each name is counted once');
 	release_all();
@@ -118,7 +118,7 @@ my $entries = q{SELECT string_agg(split_part(name, '/', 2) || ' ' || state, ',' 
 	becomes(q{SELECT count(*) FROM zk_locks WHERE state = 'waiting'}, 5, 'a batch is unanswered');
 	is($watcher->query('SELECT count(*) FROM zk_waits()'), 0, 'and is not in the wait-for graph');
 	$watcher->query('SELECT pg_cancel_backend(' . $one->backend . ')');
-	like($one->wait(30), qr/57014/, 'the call can be cancelled');
+	like($one->wait, qr/57014/, 'the call can be cancelled');
 	$zk->proxy(1, 'pass');
 	becomes($entries, '002 held,007 held', 'a cancel: nothing remains');
 
@@ -138,13 +138,13 @@ my $entries = q{SELECT string_agg(split_part(name, '/', 2) || ' ' || state, ',' 
 	# $other would be in a deadlock with the call.
 	my $next = ZkTest::Session->new($far);
 	$next->send(q{SELECT zk_lock_acquire('lost/002') > 0});
-	nodes_become($zk, 'lost/002', 2, 30) // die 'no second contender';
+	nodes_become($zk, 'lost/002', 2) // die 'no second contender';
 	lose($zk, 'lost/002');
-	is($next->wait(30), 't', 'a lost name goes to the next waiter');
+	is($next->wait, 't', 'a lost name goes to the next waiter');
 	becomes($entries, '001 held,002 waiting', 'the call starts again and holds no later name');
 	$next->quit;
 	$other->query('SELECT zk_lock_release_all()');
-	is($one->wait(30), 8, 'and gets all');
+	is($one->wait, 8, 'and gets all');
 	release_all();
 }
 
@@ -159,7 +159,7 @@ my $entries = q{SELECT string_agg(split_part(name, '/', 2) || ' ' || state, ',' 
 	becomes(q{SELECT name FROM zk_locks WHERE ahead > 0}, 'quota/002', 'a call at its quota waits');
 	$zk->proxy(1, 'delay', 0);
 	$other->query('SELECT zk_lock_release_all()');
-	is($jobs->wait(30), 10, 'and gets all');
+	is($jobs->wait, 10, 'and gets all');
 	$jobs->quit;
 	release_all();
 }
@@ -173,7 +173,7 @@ my $entries = q{SELECT string_agg(split_part(name, '/', 2) || ' ' || state, ',' 
 		$zk->proxy(1, 'delay', 10);
 		$one->send('SELECT cardinality(zk_locks_try_acquire(' . names('free', 100) . '))');
 		$other->send('SELECT cardinality(zk_locks_try_acquire(' . names('free', $round % 2 ? 100 : 70) . '))');
-		push @winners, scalar grep { /^\d+$/ } map { $_->wait(30) // 'none' } $one, $other;
+		push @winners, scalar grep { /^\d+$/ } map { $_->wait // 'none' } $one, $other;
 		$zk->proxy(1, 'delay', 0);
 		release_all();
 	}
@@ -194,7 +194,7 @@ END $$;
 END
 	my @callers = map { ZkTest::Session->new($_) } ($node, $far) x 3;
 	$_->send('CALL take_turns()') foreach @callers;
-	is($_->wait(120), '', 'an ordered caller finishes') foreach @callers;
+	is($_->wait, '', 'an ordered caller finishes') foreach @callers;
 	$_->quit foreach @callers;
 }
 
@@ -214,6 +214,6 @@ END
 }
 
 $_->quit foreach $one, $watcher, $other;
-ok(!nodes_left($zk, 10), 'no node is left');
+ok(!nodes_left($zk, $PostgreSQL::Test::Utils::timeout_default), 'no node is left');
 $_->stop foreach $node, $far;
 done_testing();

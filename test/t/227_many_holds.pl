@@ -72,7 +72,7 @@ END
 	foreach my $i (70, 71)
 	{
 		lose($zk, "l/$i");
-		wait_for_loss($node, "l/$i", 30);
+		wait_for_loss($node, "l/$i");
 	}
 	like($session->query('SELECT 1'), qr{ERROR:  ZK001: lock "l/70" is lost}, 'a loss among them is noticed');
 	like($session->query(q{SELECT zk_lock_release('l/70')}), qr/had been lost/, 'the release acknowledges it');
@@ -82,6 +82,6 @@ END
 }
 
 $session->quit;
-ok(!nodes_left($zk, 10), 'no node is left');
+ok(!nodes_left($zk, $PostgreSQL::Test::Utils::timeout_default), 'no node is left');
 $node->stop;
 done_testing();

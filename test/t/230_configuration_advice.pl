@@ -17,7 +17,7 @@ sub trouble_after
 	my $text;
 	write_file($node->data_dir . '/more.conf', "$lines\n");
 	$node->$action;
-	poll_until(sub { ($text = sql($node, 'SELECT trouble FROM zk_session')) =~ $pattern }, 30);
+	poll_until(sub { ($text = sql($node, 'SELECT trouble FROM zk_session')) =~ $pattern });
 	like($text, $pattern, "$action with $lines");
 	return $text;
 }

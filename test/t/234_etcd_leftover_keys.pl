@@ -21,19 +21,19 @@ my $etcd = coordinator(proxy => 1)->start;
 
 	$etcd->proxy(1, 'drop_replies');
 	$first->send(q{SELECT zk_lock_acquire('full')});
-	nodes_become($etcd, 'full', 1, 20) // die 'the key is not created';
+	nodes_become($etcd, 'full', 1) // die 'the key is not created';
 	$second->send(q{SELECT zk_lock_acquire('full')});
-	nodes_become($etcd, 'full', 2, 20) // die 'the second request does not queue';
+	nodes_become($etcd, 'full', 2) // die 'the second request does not queue';
 	$etcd->v3_ok('maintenance/alarm', { action => 'ACTIVATE', alarm => 'NOSPACE', memberID => $etcd->status(1)->{header}{member_id} });
 	$etcd->proxy(1, $_) foreach qw(cut pass);
 
 	sql($unsure, 'SELECT pg_cancel_backend(' . $first->backend . ')');
-	like($first->wait(30), qr/ERROR:  57014/, 'the request whose answer was lost is canceled');
-	like($second->wait(32), qr/^\d+$/, 'the next request gets the lock while the database is still full');
+	like($first->wait, qr/ERROR:  57014/, 'the request whose answer was lost is canceled');
+	like($second->wait, qr/^\d+$/, 'the next request gets the lock while the database is still full');
 	is($bystander->query(q{SELECT zk_fencing_token('kept')}), $token, 'another lock of the first server is kept');
 
 	$etcd->disarm;
-	ok(defined poll_until(sub { sql($unsure, q{SELECT count(*) FROM zk_locks WHERE name = 'full'}) eq '0' }, 30),
+	ok(defined poll_until(sub { sql($unsure, q{SELECT count(*) FROM zk_locks WHERE name = 'full'}) eq '0' }),
 		'the entry of the canceled request is freed when there is space');
 	$_->kill_client foreach $first, $bystander, $second;
 	$_->stop foreach $unsure, $other;
@@ -49,11 +49,11 @@ my $etcd = coordinator(proxy => 1)->start;
 	$former->query(q{SELECT zk_lock_acquire('x')});
 	$searcher->query(q{SELECT zk_lock_acquire('y')});
 	$former->send(q{SELECT zk_lock_acquire('y')});
-	poll_until(sub { $records->() == 1 }, 20) // die 'the wait is not published';
+	poll_until(sub { $records->() == 1 }) // die 'the wait is not published';
 	$etcd->save($snapshot);
 	sql($nodes[0], 'SELECT pg_cancel_backend(' . $former->backend . ')');
-	$former->wait(30);
-	poll_until(sub { $records->() == 0 && contenders($etcd, 'y') == 1 }, 20) // die 'the wait is not withdrawn';
+	$former->wait;
+	poll_until(sub { $records->() == 0 && contenders($etcd, 'y') == 1 }) // die 'the wait is not withdrawn';
 
 	my $revision = $etcd->revision;
 	shut_out($etcd, 1);
@@ -69,7 +69,7 @@ my $etcd = coordinator(proxy => 1)->start;
 
 	$former->send(q{SELECT zk_lock_acquire('y')});
 	$searcher->send(q{SELECT zk_lock_acquire('x')});
-	ok(defined poll_until(sub { grep { $_->answered(qr/ERROR:  40P01/) } $former, $searcher }, 30), 'a real deadlock is still detected');
+	ok(defined poll_until(sub { grep { $_->answered(qr/ERROR:  40P01/) } $former, $searcher }), 'a real deadlock is still detected');
 	$_->kill_client foreach $former, $searcher;
 	$_->stop foreach @nodes;
 }

@@ -59,7 +59,7 @@ my $shell = $killed->{run}->pid;
 kill 'INT', split ' ', PostgreSQL::Test::Utils::slurp_file("/proc/$shell/task/$shell/children");
 is(result($killed), $continues, 'SIGINT to zklock-run alone does not reach the script');
 is(result($own), $continues, 'nor does SIGINT to a command without the terminal');
-is(nodes_left($zk, 20), 0, 'no lock stays');
+is(nodes_left($zk, $PostgreSQL::Test::Utils::timeout_default), 0, 'no lock stays');
 
 $node->stop;
 done_testing();
