@@ -171,7 +171,7 @@ while (time < $end - 1)
 		}, 5);
 }
 kill 'CONT', reverse @stopped if @stopped;
-foreach my $name (sort keys %session) { $session{$name}->wait(30) // die "$name does not end"; }
+foreach my $name (sort keys %session) { $session{$name}->wait // die "$name does not end"; }
 note "$faults faults; errors: " . join ', ', map { "$_ $errors{$_}" } sort keys %errors;
 
 # How many ticks were done so often: once, more often
@@ -221,10 +221,10 @@ sub nights { return $ledger->safe_psql('postgres', q{SELECT count(*) FROM work W
 my %at = map { $_ => ZkTest::Session->new($node{$_}) } keys %node;
 unlike($at{a}->query($work), qr/ERROR/, 'nightly.sql: the first server is at it');
 $at{$_}->send($nightly) foreach qw(b c);
-ok(defined poll_until(sub { !grep { $node{$_}->safe_psql('postgres', q{SELECT state FROM zk_locks WHERE name = 'billing/nightly'}) ne 'waiting' } qw(b c) }, 20), 'nightly.sql: the others wait');
+ok(defined poll_until(sub { !grep { $node{$_}->safe_psql('postgres', q{SELECT state FROM zk_locks WHERE name = 'billing/nightly'}) ne 'waiting' } qw(b c) }), 'nightly.sql: the others wait');
 is(nights(), 0, 'nightly.sql: nothing is committed');
 $node{a}->stop('immediate');
-unlike($at{$_}->wait(60) // 'ERROR: no answer', qr/ERROR/, "nightly.sql: $_ ends without an error") foreach qw(b c);
+unlike($at{$_}->wait // 'ERROR: no answer', qr/ERROR/, "nightly.sql: $_ ends without an error") foreach qw(b c);
 is(nights(), 1, 'a_night_that_nobody_does: one of them does it, and the other one does not');
 $at{$_}->quit foreach keys %at;
 unlike(ZkTest::Session->new($node{b})->query($nightly), qr/ERROR/, 'nightly.sql: whoever comes later');

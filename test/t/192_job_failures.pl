@@ -55,7 +55,7 @@ foreach my $mode (sort keys %modes)
 		is($session->query("SELECT count(*), zk_lock_is_held('$job') FROM ledger.entry WHERE job = '$job'"), '0|f',
 			"$job: the connection is usable and holds no lock");
 
-		ok(defined nodes_become($zk, $job, 0, 30), "$job: the lock is free");
+		ok(defined nodes_become($zk, $job, 0), "$job: the lock is free");
 		like($next->query(call_job($job, work($job), $modes{$mode})), $mode eq 'once' ? qr/\Anot due/ : qr/\Adone/, "$job: the outcome on the other server");
 		is(entries($job), $mode eq 'once' ? 0 : 1, "$job: the number of committed runs");
 	}
@@ -74,7 +74,7 @@ foreach my $fault (qw(terminated deleted))
 	wait_for_waiter($ledger) or die 'the remote commit does not wait';
 	$fault eq 'terminated' ? terminate() : lose($zk, $job);
 	like($session->wait, qr/57P01|ZK001/, "$job: the holder reports an error");
-	ok(defined nodes_become($zk, $job, 0, 30), "$job: the lock is free");
+	ok(defined nodes_become($zk, $job, 0), "$job: the lock is free");
 	$next->query('SET exit_on_error = ' . ($fault eq 'deleted' ? 'on' : 'off'));
 	$next->send($call);
 	wait_for_waiter($ledger, 2) or die 'the successor does not wait';

@@ -138,7 +138,7 @@ ok(defined $caught_up, 'all jobs catch up when the faults end');
 my $ended = poll_until(sub { drive($_, 0) foreach @clients; return !grep { defined $_->{sql} } @clients }, 90);
 ok(defined $ended, 'every call ends');
 is(scalar @violations, 0, 'no call leaves a lock, skips a tick or raises an unexpected error') or diag join "\n", splice @violations, 0, 10;
-ok(defined poll_until(sub { !grep { contenders($zk, $_) } keys %call }, 30), 'the coordinator has no lock left');
+ok(defined poll_until(sub { !grep { contenders($zk, $_) } keys %call }), 'the coordinator has no lock left');
 
 # The numbers of the job's ticks that are missing from the ledger, and that are in it repeatedly.
 sub audit

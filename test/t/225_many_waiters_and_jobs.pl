@@ -18,7 +18,7 @@ sub requests_of
 	my ($query) = @_;
 	my $published = sub {
 		my $heartbeats = $observer->query('SELECT heartbeats FROM zk_session');
-		poll_until(sub { $observer->query('SELECT heartbeats FROM zk_session') > $heartbeats }, 30) // die 'no heartbeat';
+		poll_until(sub { $observer->query('SELECT heartbeats FROM zk_session') > $heartbeats }) // die 'no heartbeat';
 		return $observer->query('SELECT requests FROM zk_session');
 	};
 	my $before = $published->();
@@ -36,7 +36,7 @@ sub requests_of
 		$waiters[$i]->query(q{SET deadlock_timeout = '1h'});
 		$waiters[$i]->send("SELECT zk_xact_lock_acquire('hot' || $i % 2, timeout => '5 min')");
 	}
-	defined nodes_become($zk, $_, 41, 60) or die "the waiters of $_ do not queue" foreach qw(hot0 hot1);
+	defined nodes_become($zk, $_, 41) or die "the waiters of $_ do not queue" foreach qw(hot0 hot1);
 
 	my $summary = 'SELECT count(*), count(DISTINCT pid), min(blocking_pid), max(blocking_pid) FROM zk_lock_blockers';
 	my ($rows, $requests) = requests_of($summary);
@@ -53,7 +53,7 @@ SELECT count(*) FROM zk_lock_blockers b JOIN zk_locks l USING (name, mode, pid, 
 END
 
 	$holder->query('SELECT zk_lock_release_all()');
-	is(scalar(grep { ($_->wait(60) // '') =~ /^\d+$/ } @waiters), 80, 'all waiters get their lock');
+	is(scalar(grep { ($_->wait // '') =~ /^\d+$/ } @waiters), 80, 'all waiters get their lock');
 }
 
 # Sends a query in every session at once. Returns the results that do not match.
@@ -61,7 +61,7 @@ sub unexpected
 {
 	my ($format, $expected) = @_;
 	$sessions[$_]->send(sprintf $format, $_) foreach 0 .. $#sessions;
-	return join "\n", grep { !/$expected/ } map { $_->wait(120) // 'no answer' } @sessions;
+	return join "\n", grep { !/$expected/ } map { $_->wait // 'no answer' } @sessions;
 }
 
 $zk->proxy(1, 'delay', 30);

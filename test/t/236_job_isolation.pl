@@ -33,7 +33,7 @@ ok(wait_for_waiter($node), 'LOCK waits for a writer');
 $writer->query('COMMIT');
 like($job->wait, qr/^done/, 'the job continues');
 is(seen(), '1', 'its snapshot is newer than the table lock');
-is(nodes_left($zk, 20), 0, 'no lock stays');
+is(nodes_left($zk, $PostgreSQL::Test::Utils::timeout_default), 0, 'no lock stays');
 
 $node->stop;
 done_testing();
