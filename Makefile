@@ -7,7 +7,7 @@
 #   make WITH_ZOOKEEPER=no                                  # without ZooKeeper, or WITH_ETCD=no without etcd
 #
 #   make check                                              # all tests: test/run
-#   make prove_installcheck PROVE_TESTS=test/t/001_exclusion.pl
+#   make prove_installcheck PROVE_TESTS=test/t/locks/001_exclusion.pl
 #   make dist                                               # the last commit as zklock-VERSION.zip
 #
 # PostgreSQL loads zklock.so. The worker loads the library of its coordinator: zklock_etcd.so or
@@ -224,7 +224,7 @@ ready-for-installcheck:
 
 # The TAP tests, by the rule that PGXS has for them, which differs from version to version. Their files
 # and their modules lie below test/.
-PROVE_TESTS ?= $(patsubst $(srcdir)/%,%,$(sort $(wildcard $(srcdir)/test/t/*.pl)))
+PROVE_TESTS ?= $(patsubst $(srcdir)/%,%,$(sort $(call files_in,$(srcdir)/test/t,*.pl)))
 PG_PROVE_FLAGS += -I $(srcdir)/test/perl
 prove_installcheck: export PGCONFIG = $(PG_CONFIG)
 prove_installcheck: ready-for-prove

@@ -1,5 +1,5 @@
 -- Fencing tokens at the table, one connection. What several do to each other is
--- in test/t/05*.pl.
+-- in test/t/fence.
 SET client_min_messages = warning;
 \set VERBOSITY terse
 -- A worker runs, so tokens must have been issued: let the coordinator count up to what

@@ -1,5 +1,5 @@
 -- Readers and writers, and semaphores, as one backend sees them; what several
--- do to each other is in test/t/040_modes.pl.
+-- do to each other is in test/t/locks/040_modes.pl.
 
 -- only these modes
 SELECT zk_lock_acquire('m/a', 'lease');

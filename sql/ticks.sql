@@ -1,5 +1,5 @@
 -- Once per tick: arguments and answers, one connection. What several do to each other, kills and
--- clocks are in test/t/110_ticks.pl.
+-- clocks are in test/t/jobs/110_ticks.pl.
 SET client_min_messages = warning;
 SET timezone = 'UTC';
 \set VERBOSITY terse

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * calendar.c
- *	  The calendar of zk_job_run as SQL functions, for test/t/193_job_calendar.pl.
+ *	  The calendar of zk_job_run as SQL functions, for test/t/jobs/193_job_calendar.pl.
  *
  * The arguments are those of a schedule (every, first_at, time_zone), then a number or an instant.
  *

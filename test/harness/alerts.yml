@@ -1,5 +1,5 @@
 # promtool test rules: when the alerts of doc/examples/prometheus-rules.yml go off. Run by
-# t/043_monitoring.pl.
+# t/docs/043_monitoring.pl.
 
 rule_files: [../../doc/examples/prometheus-rules.yml]
 evaluation_interval: 1m

@@ -3,7 +3,7 @@
  * test_calendar.c
  *	  The ticks of a schedule, and the choice of the next one.
  *
- * test/t/193_job_calendar.pl compares the calendar with PostgreSQL in real time zones.
+ * test/t/jobs/193_job_calendar.pl compares the calendar with PostgreSQL in real time zones.
  *
  * Copyright (c) 2026, zklock developers
  *

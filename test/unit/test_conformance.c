@@ -3,7 +3,7 @@
  * test_conformance.c
  *	  The conformance test finds what is out of order, and passes what is not.
  *
- * The coordinator is the fake one of test/conformance; test/t/068_conformance.pl runs
+ * The coordinator is the fake one of test/conformance; test/t/worker/068_conformance.pl runs
  * the same test on ZooKeeper.
  *
  * Copyright (c) 2026, zklock developers

@@ -11,7 +11,7 @@ use File::Find qw(find);
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $root = dirname(__FILE__) . '/../..';
+my $root = dirname(__FILE__) . '/../../..';
 
 # The text of a page without its code blocks
 sub prose

@@ -19,7 +19,7 @@ plan skip_all => 'no pgbouncer (package pgbouncer)' unless $program;
 my $zk = coordinator(tick => 500)->start;
 my $node = zk_server('a', $zk);
 my $other = ZkTest::Session->new(zk_server('b', $zk));
-my $example = slurp_file(dirname(__FILE__) . '/../../doc/examples/pgbouncer.ini');
+my $example = slurp_file(dirname(__FILE__) . '/../../../doc/examples/pgbouncer.ini');
 my ($host, $pg_port, $user) = ($node->host, $node->port, scalar getpwuid $<);
 my @pids;
 

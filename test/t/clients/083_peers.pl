@@ -15,7 +15,7 @@ use ZkTest;
 
 zookeeper_only('doc/examples/peer.py and Peer.java, which are clients of ZooKeeper');
 
-my $examples = abs_path(dirname(__FILE__) . '/../../doc/examples');
+my $examples = abs_path(dirname(__FILE__) . '/../../../doc/examples');
 my $java = '/usr/share/java';
 my %peer = (
 	'peer.py' => {

@@ -11,7 +11,7 @@ use IPC::Open3;
 use Test::More;
 use ZkTest;
 
-my $file = dirname(__FILE__) . '/../../doc/examples/batch.sql';
+my $file = dirname(__FILE__) . '/../../../doc/examples/batch.sql';
 my $zk = coordinator(tick => 500)->start;
 my $jobs = zk_server('jobs', $zk);
 my $other = zk_server('other', $zk);

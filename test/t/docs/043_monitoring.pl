@@ -12,7 +12,7 @@ use Test::More;
 use ZkJobs qw(link_ledger call_job);
 use ZkTest;
 
-my $doc = dirname(__FILE__) . '/../../doc';
+my $doc = dirname(__FILE__) . '/../../../doc';
 my $zk = coordinator(tick => 500)->start;
 my $node_a = zk_server('a', $zk);
 my $node_b = zk_server('b', $zk);

@@ -102,7 +102,7 @@ is($node->safe_psql('defaults', q{SELECT count(*) FROM pg_class WHERE relname LI
 # ---------------------------------------------------------------------
 # The text of the script
 
-my $sql = slurp_file(dirname(__FILE__) . '/../../sql/zklock.sql');
+my $sql = slurp_file(dirname(__FILE__) . '/../../../sql/zklock.sql');
 $sql =~ s/^\s*--.*$//mg;
 $sql =~ s/'(?:[^']|'')*'/'...'/g;
 my ($view) = $sql =~ /(CREATE VIEW zk_lock_blockers.*?;\n)/s;

@@ -16,7 +16,7 @@ chomp(my $share = `$pg_config --sharedir`);
 plan skip_all => 'no pg_cron (package postgresql-NN-cron)' unless -e "$share/extension/pg_cron.control";
 plan skip_all => 'an instrumented server has its own preloaded library' unless ZkTest::Clock->possible;
 
-my $doc = dirname(__FILE__) . '/../../doc';
+my $doc = dirname(__FILE__) . '/../../../doc';
 my %block = slurp_file("$doc/scheduled-jobs.md") =~ /^```sql (\w+)\n(.*?)^```$/msg;
 is(join(' ', sort keys %block), 'job server target', 'the blocks of the example');
 my $file = slurp_file("$doc/examples/pg_cron.sql");

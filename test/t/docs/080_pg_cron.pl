@@ -27,7 +27,7 @@ my $seconds = $ENV{ZKLOCK_CRON_SECONDS} // 20;
 
 # The two parts of the example, with this rig's servers in place of the named ones.
 my (undef, $once, $everywhere) =
-  split /^-- -{60,}\n(?=-- \d\.)/m, slurp_file(dirname(__FILE__) . '/../../doc/examples/pg_cron_dblink.sql');
+  split /^-- -{60,}\n(?=-- \d\.)/m, slurp_file(dirname(__FILE__) . '/../../../doc/examples/pg_cron_dblink.sql');
 
 my $zk = coordinator(tick => 500)->start;
 my $ledger = PostgreSQL::Test::Cluster->new('ledger');

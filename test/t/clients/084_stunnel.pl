@@ -19,7 +19,7 @@ my ($program) = grep { -x } map { ("$_/stunnel4", "$_/stunnel") } (split /:/, $E
 plan skip_all => 'no stunnel (package stunnel4)' unless $program;
 plan skip_all => 'no openssl (package openssl)' unless grep { -x "$_/openssl" } split /:/, $ENV{PATH};
 
-my $doc = dirname(__FILE__) . '/../../doc';
+my $doc = dirname(__FILE__) . '/../../../doc';
 my ($certificates) = slurp_file("$doc/zookeeper.md") =~ /^```sh certificates\n(.*?)^```$/ms or die 'no certificates';
 my (undef, $client_conf, $server_conf) = split /^; -{60,}\n(?=; \d\.)/m, slurp_file("$doc/examples/stunnel.conf");
 

@@ -13,7 +13,7 @@ use Sys::Hostname qw(hostname);
 use Test::More;
 use ZkTest;
 
-my $root = dirname(__FILE__) . '/../..';
+my $root = dirname(__FILE__) . '/../../..';
 my @pages = map { s{^\Q$root\E/}{}r } glob("$root/*.md $root/doc/*.md $root/doc/*/*.md $root/doc/examples/*");
 my %page = map { $_ => slurp_file("$root/$_") } @pages;
 my $reference = $page{'doc/reference.md'};

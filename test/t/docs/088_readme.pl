@@ -9,7 +9,7 @@ use Test::More;
 use PostgreSQL::Test::Utils;
 use ZkTest;
 
-my $root = dirname(__FILE__) . '/../..';
+my $root = dirname(__FILE__) . '/../../..';
 sub blocks { my ($page) = @_; return slurp_file("$root/$page") =~ /^```\w+ ([\w-]+)\n(.*?)^```$/msg; }
 my %readme = blocks('README.md');
 my %block = blocks('doc/install.md');

@@ -11,7 +11,7 @@ use Test::More;
 use ZkJobs qw(link_ledger call_job);
 use ZkTest;
 
-my $source = dirname(__FILE__) . '/../..';
+my $source = dirname(__FILE__) . '/../../..';
 my $zk = coordinator(tick => 500)->start;
 my $node = zk_server('a', $zk);
 $node->safe_psql('postgres', <<'END');
