@@ -12,7 +12,8 @@
  * Without a target, the progress is a note at the coordinator (lock/ticks.c). The lock is
  * backend-level, so that the command can commit.
  *
- * No lock of the job outlives its round, whether the round ends normally or with an error.
+ * No lock of the job outlives its round, whether the round ends normally or with an error. The lock
+ * therefore cannot pass to another client of a pooler, and zklock.backend_level does not apply.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -179,7 +180,7 @@ warn_about_gap(const Run *run)
 static int64
 try_lock(Run *run)
 {
-	int64		token = zkl_acquire(run->lock, ZKL_MODE_EXCLUSIVE, OidIsValid(run->target), true, 0);
+	int64		token = zkl_acquire_for_job(run->lock, OidIsValid(run->target));
 	ZklHold    *hold = zkl_holds_find(run->lock);
 
 	if (token == 0)
@@ -314,7 +315,6 @@ run_without_target(Run *run)
 	ZklTickClaim *claim;
 	int64		token;
 
-	zkl_refuse_backend_level();
 	if (!find_open_tick(run))
 		return false;
 	token = try_lock(run);

@@ -832,14 +832,10 @@ hold_all(Wait *waits, int n)
  * ends it by an error, what it asked for is let go on the way out.
  */
 static bool
-acquire(Wait *waits, int n)
+request_all(Wait *waits, int n)
 {
 	volatile WaitStep step;
 
-	zkl_require_valid_config();
-	zkl_refuse_standby();
-	if (!waits[0].xact_level)
-		zkl_refuse_backend_level();
 	PG_TRY();
 	{
 		do
@@ -884,6 +880,28 @@ acquire(Wait *waits, int n)
 	}
 	PG_END_TRY();
 	return step == WAIT_GRANTED;
+}
+
+/* The same, unless the configuration forbids it. */
+static bool
+acquire(Wait *waits, int n)
+{
+	zkl_require_valid_config();
+	zkl_refuse_standby();
+	if (!waits[0].xact_level)
+		zkl_refuse_backend_level();
+	return request_all(waits, n);
+}
+
+int64
+zkl_acquire_for_job(const char *name, bool xact_level)
+{
+	Wait		wait = {.name = name, .mode = ZKL_MODE_EXCLUSIVE, .xact_level = xact_level};
+
+	begin_wait(&wait, true, 0);
+	zkl_require_valid_config();
+	zkl_refuse_standby();
+	return request_all(&wait, 1) ? wait.hold->token : 0;
 }
 
 int64

@@ -31,4 +31,10 @@ extern int64 zkl_acquire_permit(const char *semaphore, int permits, bool try, in
 extern bool zkl_acquire_several(const char *const *names, int n, ZklMode mode, bool xact_level,
 								bool try, int timeout, int64 *tokens);
 
+/*
+ * Tries an exclusive lock, also where zklock.backend_level is off. The caller must release it before
+ * the client's statement ends, even after an error.
+ */
+extern int64 zkl_acquire_for_job(const char *name, bool xact_level);
+
 #endif							/* ZKL_ACQUIRE_H */

@@ -151,7 +151,7 @@ like(run('atomic', 'CREATE TEMP TABLE t ON COMMIT DROP AS TABLE entry; INSERT IN
 sql($node, q{SELECT lo_from_bytea(4711, 'blob')});
 like(run('blob', q{INSERT INTO ledger.entry VALUES (convert_from(lo_get(4711), 'UTF8'), $1)}, $target), qr/\Adone/,
 	'so is reading a large object');
-fails(call_job('pooled', 'SELECT 1'), '55000: backend-level locks are turned off', 'without a target, backend-level locks must be on');
+like(run('pooled', 'SELECT 1'), qr/\Adone/, 'a job without a target needs no backend-level locks either');
 $session->query('RESET zklock.backend_level');
 
 fails(call_job('reset', q{SELECT zk_tick_reset('reset')}), 'ZK002: .*HINT:  The work of this tick may run twice\.\n',
