@@ -74,12 +74,19 @@ zkl_fence_once_reset(PG_FUNCTION_ARGS)
 	bool		has_tick = !PG_ARGISNULL(1);
 	TimestampTz tick = has_tick ? zkl_tick_argument(fcinfo, 1) : 0;
 	char		name[ZKL_NAME_MAX + 1];
+	TimestampTz previous;
+	bool		creates;
 
 	zkl_check_resource(resource, name);
 	if (has_tick)
 		zkl_refuse_future_tick(resource, tick, GetCurrentTimestamp(), "this server");
 	PreventCommandIfReadOnly("zk_fence_once_reset()");
 	PreventCommandIfParallelMode("zk_fence_once_reset()");
+	creates = has_tick && !zkl_mark_read_tick(fcinfo->flinfo->fn_oid, resource, &previous);
 	zkl_mark_reset_tick(fcinfo->flinfo->fn_oid, resource, has_tick, tick);
+	if (creates)
+		ereport(NOTICE,
+				(errmsg("recorded a tick for \"%s\", which had none", resource),
+				 errhint("If the name is misspelled, clear the tick with zk_fence_once_reset(resource).")));
 	PG_RETURN_VOID();
 }

@@ -156,7 +156,9 @@ find_open_tick(Run *run)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("the last tick of job \"%s\" is not in this schedule", run->name),
 				 errdetail("The last tick is %s.", timestamptz_to_str(run->plan.tick)),
-				 errhint("To change a schedule, set first_at to its first new tick, on all servers.")));
+				 errhint("To change a schedule, set first_at to its first new tick, on all servers. "
+						 "If the record was reset to another time, or the time zone data has changed, set it to a tick of the schedule with %s.",
+						 OidIsValid(run->target) ? "zk_fence_once_reset in the target" : "zk_tick_reset")));
 	run->outcome = run->plan.verdict == ZKL_VERDICT_TOO_LATE ? "too late" : "not due";
 	return run->plan.verdict == ZKL_VERDICT_RUN;
 }

@@ -686,10 +686,16 @@ zkl_tick_reset(PG_FUNCTION_ARGS)
 	read_job(job);
 	if (!PG_ARGISNULL(1))
 	{
+		bool		creates = job->version == 0;
+
 		refuse_future(job, tick);
 		make_id(ticks.claim);
 		sign(&ticks);
 		reset_job(job, &ticks);
+		if (creates)
+			ereport(NOTICE,
+					(errmsg("created a tick record for job \"%s\", which had none", zkl_text_for_message(job->name)),
+					 errhint("If the name is misspelled, remove the record with zk_tick_reset(name).")));
 	}
 	else if (job->version != 0)
 	{

@@ -151,6 +151,7 @@ my $token = qr/^\d+$/;
 	$a->query(q{SELECT zk_tick_done('far')});
 	$zk->proxy(1, 'delay', 40);
 	$operator->send(<<"END");
+SET client_min_messages = warning;
 DO \$\$ DECLARE ends timestamptz := clock_timestamp() + interval '3 s'; BEGIN
 	WHILE clock_timestamp() < ends LOOP PERFORM zk_tick_reset('gone', @{[tick(0)]}), zk_tick_reset('gone'); END LOOP;
 END \$\$;
@@ -398,7 +399,8 @@ END
 	my $most = 1000;
 	# Added, and the reply is lost: that is one of them.
 	$zk->proxy(1, 'lose_reply', on_etcd() ? 'create' : 15);
-	is($batch->query("SELECT zk_tick_reset('dated/lost', @{[tick(0)]})"), '', 'a name is added, though the reply was lost');
+	like($batch->query("SELECT zk_tick_reset('dated/lost', @{[tick(0)]})"), qr/NOTICE: .*created a tick record/, 'a name is added, though the reply was lost');
+	$batch->query('SET client_min_messages = warning');
 	$most--;
 	if (on_etcd())
 	{
