@@ -117,7 +117,7 @@ execute_statement(const ZklCommand *command, const RawStmt *raw, ParamListInfo p
 }
 
 void
-zkl_command_execute(const ZklCommand *command, TimestampTz tick)
+zkl_command_execute(const ZklCommand *command, TimestampTz tick, ZklSession *session)
 {
 	Execution	execution = {.command = command, .tick = pstrdup(timestamptz_to_str(tick))};
 	ErrorContextCallback context = {.previous = error_context_stack, .callback = execution_context, .arg = &execution};
@@ -129,6 +129,7 @@ zkl_command_execute(const ZklCommand *command, TimestampTz tick)
 	params->params[0].pflags = PARAM_FLAG_CONST;
 	params->params[0].ptype = TIMESTAMPTZOID;
 
+	zkl_session_begin_tick(session);
 	error_context_stack = &context;
 	foreach(cell, command->statements)
 	{
@@ -138,6 +139,7 @@ zkl_command_execute(const ZklCommand *command, TimestampTz tick)
 			SPI_commit();
 		else
 			execute_statement(command, raw, params);
+		zkl_session_after_statement(session, raw->stmt);
 	}
 	error_context_stack = context.previous;
 }

@@ -13,6 +13,8 @@
 #include "datatype/timestamp.h"
 #include "nodes/pg_list.h"
 
+#include "backend/job/session.h"
+
 typedef struct ZklCommand
 {
 	const char *job;			/* name, in the database's encoding */
@@ -26,8 +28,9 @@ extern ZklCommand zkl_command_parse(const char *job, const char *source, bool ma
 
 /*
  * Executes the statements as the current user, with the tick as $1, and discards their results.
- * Requires a nonatomic SPI connection. The caller commits the last transaction.
+ * Requires a nonatomic SPI connection. The caller commits the last transaction, and then ends the
+ * tick in "session".
  */
-extern void zkl_command_execute(const ZklCommand *command, TimestampTz tick);
+extern void zkl_command_execute(const ZklCommand *command, TimestampTz tick, ZklSession *session);
 
 #endif							/* ZKL_COMMAND_H */

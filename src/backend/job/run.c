@@ -32,8 +32,10 @@
 #include "backend/functions.h"
 #include "backend/guard/guard.h"
 #include "backend/job/command.h"
+#include "backend/job/mistakes.h"
 #include "backend/job/present.h"
 #include "backend/job/schedule.h"
+#include "backend/job/session.h"
 #include "backend/job/target.h"
 #include "backend/lock/acquire.h"
 #include "backend/lock/procedure.h"
@@ -66,6 +68,7 @@ typedef struct Run
 	Oid			target;			/* InvalidOid = none */
 	bool		retry;
 
+	ZklSession *session;
 	ZklProgress progress;		/* as read last */
 	ZklPlan		plan;			/* made from that */
 	TimestampTz horizon;		/* this call runs no later tick */
@@ -92,6 +95,7 @@ static Run *
 read_arguments(FunctionCallInfo fcinfo)
 {
 	Run		   *run = palloc0(sizeof(Run));
+	const char *time_zone;
 
 	zkl_name_argument(fcinfo, run->lock);
 	require_argument(fcinfo, ARG_COMMAND, "command");
@@ -102,10 +106,13 @@ read_arguments(FunctionCallInfo fcinfo)
 
 	run->name = text_to_cstring(PG_GETARG_TEXT_PP(ARG_NAME));
 	run->retry = PG_GETARG_BOOL(ARG_RETRY);
-	run->refused = run->done = DT_NOBEGIN;
+	time_zone = text_to_cstring(PG_GETARG_TEXT_PP(ARG_TIME_ZONE));
+	zkl_refuse_cron_expression(fcinfo, ARG_EVERY);
 	run->calendar = zkl_schedule_calendar(PG_GETARG_INTERVAL_P(ARG_EVERY), PG_GETARG_TIMESTAMP(ARG_FIRST_AT),
-										  text_to_cstring(PG_GETARG_TEXT_PP(ARG_TIME_ZONE)),
+										  time_zone,
 										  PG_ARGISNULL(ARG_MAX_DELAY) ? NULL : PG_GETARG_INTERVAL_P(ARG_MAX_DELAY));
+	zkl_refuse_moving_start(fcinfo, ARG_FIRST_AT, &run->calendar);
+	zkl_warn_about_offset(fcinfo, ARG_FIRST_AT, &run->calendar, time_zone);
 	if (!PG_ARGISNULL(ARG_TARGET))
 	{
 		if (!run->retry)
@@ -257,15 +264,13 @@ take_tick_at_target(Run *run, int64 token)
 	return taken;
 }
 
-/* One round with a target. Returns true if another round should follow. */
+/* Runs the open tick of a job with a target. Returns true if another round should follow. */
 static bool
 run_with_target(Run *run)
 {
 	bool		other_connections;
 	int64		token;
 
-	if (!find_open_tick(run))
-		return false;
 	if (run->plan.tick == run->refused)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -301,7 +306,7 @@ run_with_target(Run *run)
 						timestamptz_to_str(run->done)),
 				 errhint("Check whether the ticks of the job were reset during this call, or the target failed over.")));
 	zkl_present_confirm_at_commit(run->target, run->name, token, run->plan.tick);
-	zkl_command_execute(&run->command, run->plan.tick);
+	zkl_command_execute(&run->command, run->plan.tick, run->session);
 	zkl_target_refuse_other_writes(run->target, run->name);
 	SPI_commit();
 	warn_about_gap(run);
@@ -310,15 +315,13 @@ run_with_target(Run *run)
 	return true;
 }
 
-/* One round without a target. Returns true if another round should follow. */
+/* Runs the open tick of a job without a target. Returns true if another round should follow. */
 static bool
 run_without_target(Run *run)
 {
 	ZklTickClaim *claim;
 	int64		token;
 
-	if (!find_open_tick(run))
-		return false;
 	token = try_lock(run);
 
 	/* The previous holder may have advanced the job since it was read. */
@@ -331,7 +334,7 @@ run_without_target(Run *run)
 
 	/* The first snapshot of the command must be newer than the lock. */
 	SPI_commit();
-	zkl_command_execute(&run->command, run->plan.tick);
+	zkl_command_execute(&run->command, run->plan.tick, run->session);
 	SPI_commit();
 	zkl_tick_complete(claim);
 	run->done = run->plan.tick;
@@ -340,17 +343,23 @@ run_without_target(Run *run)
 
 /* Each round has its own SPI connection, which frees the memory of the round. */
 static bool
-run_round(Run *run)
+run_round(Run *run, const char *procedure)
 {
 	MemoryContext context = CurrentMemoryContext;
 	volatile bool more = false;
 
 	CHECK_FOR_INTERRUPTS();
 	(void) SPI_connect_ext(SPI_OPT_NONATOMIC);
-	zkl_procedure_commit_as_caller("zk_job_run");
+	zkl_procedure_commit_as_caller(procedure);
 	PG_TRY();
 	{
-		more = OidIsValid(run->target) ? run_with_target(run) : run_without_target(run);
+		if (find_open_tick(run))
+		{
+			zkl_session_reset(run->session);
+			more = OidIsValid(run->target) ? run_with_target(run) : run_without_target(run);
+			release_lock(run);
+			zkl_session_end_tick(run->session);
+		}
 	}
 	PG_CATCH();
 	{
@@ -360,27 +369,21 @@ run_round(Run *run)
 		error = CopyErrorData();
 		FlushErrorState();		/* see zkl_has_written() */
 		release_lock(run);
+		zkl_session_abort_tick(run->session);
 		ReThrowError(error);
 	}
 	PG_END_TRY();
-	release_lock(run);
 	(void) SPI_finish();
 	return more;
 }
 
-/*
- * zk_job_run(name text, command text, every interval, first_at timestamp, time_zone text,
- * target regclass, max_delay interval, retry boolean, INOUT outcome text, INOUT tick timestamptz)
- */
-Datum
-zkl_job_run(PG_FUNCTION_ARGS)
+/* Runs the open ticks for the CALL of a procedure, and returns its result: outcome and tick. */
+static Datum
+run_ticks(FunctionCallInfo fcinfo, const char *procedure, Run *run)
 {
 	ZklRow		row = {.n = 0};
-	Run		   *run;
 
-	zkl_refuse_wrong_process();
-	run = read_arguments(fcinfo);
-	zkl_procedure_check_commit(fcinfo, "zk_job_run", NULL);
+	zkl_procedure_check_commit(fcinfo, procedure, NULL);
 
 	/*
 	 * The lock would not exclude its own holder, such as a job that calls
@@ -390,13 +393,15 @@ zkl_job_run(PG_FUNCTION_ARGS)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("this backend already holds the lock of job \"%s\"", run->name),
-				 errhint("zk_job_run acquires and releases that lock itself.")));
+				 errhint("%s acquires and releases that lock itself.", procedure)));
 
+	run->session = zkl_session_create();
+	run->refused = run->done = DT_NOBEGIN;
 	if (RecoveryInProgress())
 		run->outcome = "standby";
 	else
 	{
-		while (run_round(run))
+		while (run_round(run, procedure))
 			continue;
 	}
 
@@ -406,4 +411,15 @@ zkl_job_run(PG_FUNCTION_ARGS)
 	else
 		zkl_row_put_null(&row);
 	return zkl_row_only(fcinfo, &row);
+}
+
+/*
+ * zk_job_run(name text, command text, every interval, first_at timestamp, time_zone text,
+ * target regclass, max_delay interval, retry boolean, INOUT outcome text, INOUT tick timestamptz)
+ */
+Datum
+zkl_job_run(PG_FUNCTION_ARGS)
+{
+	zkl_refuse_wrong_process();
+	return run_ticks(fcinfo, "zk_job_run", read_arguments(fcinfo));
 }

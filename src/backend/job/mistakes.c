@@ -1,0 +1,165 @@
+/*-------------------------------------------------------------------------
+ *
+ * mistakes.c
+ *	  Detect schedules that are valid, but are not what the caller meant.
+ *
+ * PostgreSQL converts the arguments before the procedure sees them. It reads '30 * * * *' as an
+ * interval, and drops the offset of a timestamp. So the checks look at the CALL itself.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/xact.h"
+#include "parser/parser.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+#include "utils/guc.h"
+#include "utils/timestamp.h"
+
+#include "backend/guard/guard.h"
+#include "backend/job/mistakes.h"
+#include "common/compat.h"
+
+/* Returns the string of a raw argument, such as name => type 'string', if it is at this location. */
+static const char *
+string_at(const Node *raw, int location)
+{
+	if (IsA(raw, NamedArgExpr))
+		return string_at((Node *) ((const NamedArgExpr *) raw)->arg, location);
+	if (IsA(raw, TypeCast))
+		return string_at(((const TypeCast *) raw)->arg, location);
+	if (IsA(raw, A_Const) && exprLocation(raw) == location && IsA(&((const A_Const *) raw)->val, String))
+		return ((const A_Const *) raw)->val.sval.sval;
+	return NULL;
+}
+
+/*
+ * Returns the argument as it was written, or NULL if it is no literal. The CALL is parsed again,
+ * because parse analysis overwrites named arguments.
+ */
+static const char *
+literal_argument(FunctionCallInfo fcinfo, int argno)
+{
+	const FuncExpr *call = (FuncExpr *) fcinfo->flinfo->fn_expr;
+	const Node *argument = list_nth(call->args, argno);
+	const char *source = zkl_guard_utility_source();
+	ListCell   *statement;
+	ListCell   *cell;
+
+	if (!IsA(argument, Const) || source == NULL)
+		return NULL;
+	foreach(statement, raw_parser(source, RAW_PARSE_DEFAULT))
+	{
+		const Node *stmt = lfirst_node(RawStmt, statement)->stmt;
+
+		foreach(cell, IsA(stmt, CallStmt) ? ((const CallStmt *) stmt)->funccall->args : NIL)
+		{
+			const char *string = string_at(lfirst(cell), exprLocation(argument));
+
+			if (string != NULL)
+				return string;
+		}
+	}
+	return NULL;
+}
+
+/* Without an asterisk, five cron fields are no valid interval. */
+void
+zkl_refuse_cron_expression(FunctionCallInfo fcinfo, int argno)
+{
+	const char *literal = literal_argument(fcinfo, argno);
+
+	if (literal != NULL && strchr(literal, '*') != NULL)
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("every must be an interval, not the cron expression \"%s\"", literal),
+				 errhint("Write an interval such as '5 minutes', and give the time of the first tick in first_at.")));
+}
+
+void
+zkl_warn_about_offset(FunctionCallInfo fcinfo, int argno, const ZklCalendar *calendar, const char *time_zone)
+{
+	const char *literal = literal_argument(fcinfo, argno);
+	Datum		typmod = Int32GetDatum(-1);
+	Timestamp	wall_clock;
+	TimestampTz instant;
+	int			settings;
+
+	if (literal == NULL)
+		return;
+	settings = NewGUCNestLevel();
+	(void) set_config_option("timezone", time_zone, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+	wall_clock = DatumGetTimestamp(DirectFunctionCall3(timestamp_in, CStringGetDatum(literal), (Datum) 0, typmod));
+	instant = DatumGetTimestampTz(DirectFunctionCall3(timestamptz_in, CStringGetDatum(literal), (Datum) 0, typmod));
+	AtEOXact_GUC(false, settings);
+	if (calendar->to_instant(wall_clock, calendar->zone) != instant)
+		ereport(WARNING,
+				(errmsg("the time zone in first_at \"%s\" is ignored", literal),
+				 errdetail("first_at is a wall-clock time in the zone \"%s\".", time_zone),
+				 errhint("Write first_at without a zone or an offset.")));
+}
+
+/* Does the expression read the clock, and at most change the zone or round to seconds? */
+static bool
+reads_clock(const Node *expression)
+{
+	const FuncExpr *call = (const FuncExpr *) expression;
+	const Const *unit;
+
+	if (IsA(expression, SQLValueFunction))
+		return ((const SQLValueFunction *) expression)->op != SVFOP_CURRENT_DATE;
+	if (!IsA(expression, FuncExpr))
+		return false;
+	switch (call->funcid)
+	{
+		case F_NOW:
+		case F_TRANSACTION_TIMESTAMP:
+		case F_STATEMENT_TIMESTAMP:
+		case F_CLOCK_TIMESTAMP:
+			return true;
+		case F_TIMESTAMP_TIMESTAMPTZ:
+		case F_TIMESTAMP_TIMESTAMP_INT4:
+		case F_TIMESTAMPTZ_TIMESTAMPTZ_INT4:
+			return reads_clock(linitial(call->args));
+		case F_TIMEZONE_TEXT_TIMESTAMPTZ:
+			return reads_clock(lsecond(call->args));
+		case F_DATE_TRUNC_TEXT_TIMESTAMP:
+		case F_DATE_TRUNC_TEXT_TIMESTAMPTZ:
+			unit = linitial(call->args);
+			return IsA(unit, Const) && !unit->constisnull &&
+				pg_strncasecmp(TextDatumGetCString(unit->constvalue), "sec", 3) == 0 && reads_clock(lsecond(call->args));
+		default:
+			return false;
+	}
+}
+
+/* Is first_at this instant to the microsecond, in the zone of the job, of the session, or in UTC? */
+static bool
+starts_at(const ZklCalendar *calendar, TimestampTz instant)
+{
+	return calendar->first_at % USECS_PER_SEC != 0 &&
+		(calendar->first_at == instant || calendar->to_instant(calendar->first_at, calendar->zone) == instant ||
+		 calendar->to_instant(calendar->first_at, session_timezone) == instant);
+}
+
+/*
+ * The value reveals the current time also in a variable. The expression reveals it also when it is
+ * rounded, which does no harm to a period of one second.
+ */
+void
+zkl_refuse_moving_start(FunctionCallInfo fcinfo, int argno, const ZklCalendar *calendar)
+{
+	const Node *argument = list_nth(((FuncExpr *) fcinfo->flinfo->fn_expr)->args, argno);
+	bool		harmless = calendar->every.elapsed == USECS_PER_SEC && calendar->first_at % USECS_PER_SEC == 0;
+
+	if (starts_at(calendar, GetCurrentTransactionStartTimestamp()) ||
+		starts_at(calendar, GetCurrentStatementStartTimestamp()) || (!harmless && reads_clock(argument)))
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("first_at must not be the current time"),
+				 errdetail("Each call would start a new schedule, and run its first tick."),
+				 errhint("Use the same constant in every call, such as '2026-01-01 02:00'.")));
+}

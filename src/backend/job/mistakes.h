@@ -1,0 +1,31 @@
+/*-------------------------------------------------------------------------
+ *
+ * mistakes.h
+ *	  Detect schedules that are valid, but are not what the caller meant.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_MISTAKES_H
+#define ZKL_MISTAKES_H
+
+#include "fmgr.h"
+
+#include "backend/job/calendar.h"
+
+/*
+ * Each takes the running CALL and the number of an argument. The calendar is the one that
+ * zkl_schedule_calendar() has made of the arguments.
+ */
+
+/* Raises 22023 if "every" is a literal with a cron expression. */
+extern void zkl_refuse_cron_expression(FunctionCallInfo fcinfo, int argno);
+
+/* Raises 22023 if "first_at" is the current time. */
+extern void zkl_refuse_moving_start(FunctionCallInfo fcinfo, int argno, const ZklCalendar *calendar);
+
+/* Warns if "first_at" is a literal whose offset contradicts the zone. */
+extern void zkl_warn_about_offset(FunctionCallInfo fcinfo, int argno, const ZklCalendar *calendar, const char *time_zone);
+
+#endif							/* ZKL_MISTAKES_H */

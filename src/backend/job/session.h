@@ -1,0 +1,47 @@
+/*-------------------------------------------------------------------------
+ *
+ * session.h
+ *	  Keep what one tick leaves in the session from the next tick and from the caller.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_JOB_SESSION_H
+#define ZKL_JOB_SESSION_H
+
+#include "nodes/nodes.h"
+
+typedef struct ZklSession ZklSession;
+
+/* Starts a call. The result is allocated in the current memory context, which must outlive commits. */
+extern ZklSession *zkl_session_create(void);
+
+/*
+ * Another tick is open. If one has run, this restores the settings, drops the temporary objects
+ * that it created, and commits. Requires a nonatomic SPI connection.
+ */
+extern void zkl_session_reset(ZklSession *session);
+
+/* The command is about to run. Saves the state before the first tick, and restarts statement_timeout. */
+extern void zkl_session_begin_tick(ZklSession *session);
+
+/*
+ * The command has executed this statement. Applies statement_timeout to the next one, or to the
+ * final commit.
+ */
+extern void zkl_session_after_statement(ZklSession *session, const Node *stmt);
+
+/*
+ * The tick is over, and its lock is released. Restores the role, with a commit, and the caller's
+ * statement_timeout. Does nothing outside a tick. Requires a nonatomic SPI connection.
+ */
+extern void zkl_session_end_tick(ZklSession *session);
+
+/*
+ * The same after an error, which the caller must have taken off the error stack and must then
+ * throw again. This can abort the transaction, which ends all SPI connections.
+ */
+extern void zkl_session_abort_tick(ZklSession *session);
+
+#endif							/* ZKL_JOB_SESSION_H */
