@@ -56,6 +56,7 @@
 #include <stddef.h>
 #include <stdint.h>
 #include <stdio.h>
+#include <string.h>
 
 #include "common/clock.h"
 #include "common/contender.h"
@@ -176,10 +177,12 @@ typedef enum ZklNoteKind
 	ZKL_NOTE_TICK,				/* one for each name, and for ever, of all
 								 * servers together: what was done of a job's
 								 * ticks */
-	ZKL_NOTE_WAITS				/* of a session, and gone with it: who waits
+	ZKL_NOTE_WAITS,				/* of a session, and gone with it: who waits
 								 * for whom on its server. On etcd it may go
 								 * earlier, after half the timeout: whoever
 								 * needs it to stay writes it again by then */
+	ZKL_NOTE_JOB				/* like a TICK in all respects: a job's
+								 * schedule and its latest attempt */
 } ZklNoteKind;
 
 #define ZKL_NOTE_SIZE		1024	/* bytes of data */
@@ -237,7 +240,9 @@ typedef enum ZklQuestionKind
 	/*
 	 * The answer has the note; version 0 when there is none. A TICK is as
 	 * current as can be: what was acknowledged to anybody before this was
-	 * asked is in it.
+	 * asked is in it. With "may_be_stale" it takes one request, and can lack
+	 * the writes of other servers since the last heartbeat. It then has no
+	 * total, and its version tells only whether it exists.
 	 */
 	ZKL_QUESTION_READ_NOTE,
 
@@ -252,10 +257,11 @@ typedef enum ZklQuestionKind
 	ZKL_QUESTION_WRITE_NOTE,
 
 	/*
-	 * One page of the queues, or of the TICK notes, whose names begin with
-	 * "name". The first page has an empty cursor. Each answer has the cursor
-	 * of the next page, or an empty one after the last. A name that exists
-	 * throughout is listed once, or lies below an item with subdirectories.
+	 * One page of the queues, or of the notes of the kind "note.kind", whose
+	 * names begin with "name". The first page has an empty cursor. Each
+	 * answer has the cursor of the next page, or an empty one after the last.
+	 * A name that exists throughout is listed once, or lies below an item
+	 * with subdirectories.
 	 */
 	ZKL_QUESTION_LIST_LOCKS,
 	ZKL_QUESTION_LIST_JOBS
@@ -311,7 +317,28 @@ typedef struct ZklQuestion
 	ZklNote		note;			/* READ_NOTE: kind, session, part. WRITE_NOTE:
 								 * version, len and data as well */
 	char		cursor[ZKL_CURSOR_SIZE];	/* LIST_LOCKS, LIST_JOBS */
+	bool		may_be_stale;	/* READ_NOTE */
 } ZklQuestion;
+
+/* Sets the folder that has the notes of a kind. */
+static inline void
+zkl_folder_of_notes(char buf[ZKL_NOTE_PATH_SIZE], const char *root, ZklNoteKind kind)
+{
+	if (kind == ZKL_NOTE_JOB)
+		snprintf(buf, ZKL_NOTE_PATH_SIZE, "%s/.zklock/jobs", root);
+	else
+		zkl_note_folder(buf, root, kind == ZKL_NOTE_TICK);
+}
+
+/* Sets the path of a TICK or a JOB. */
+static inline void
+zkl_path_of_note(char buf[ZKL_NOTE_PATH_SIZE], const char *root, ZklNoteKind kind, const char *name)
+{
+	zkl_folder_of_notes(buf, root, kind);
+	buf += strlen(buf);
+	*buf = '/';
+	zkl_name_component(buf + 1, name);
+}
 
 /*
  * So many places ask at a time, and so many rows has an answer at most. The last place is

@@ -111,9 +111,9 @@ copy_answer(ZklDesk *desk, ZklDesk *answer)
 	return pg_atomic_compare_exchange_u64(&desk->word, &word, zkl_desk_cleared(word));
 }
 
-/* Wait for the answer at our desk and copy it; false as above. */
+/* Wait for the answer at our desk and copy it; false as above, or at the deadline. */
 static bool
-wait_for_answer(ZklDesk *desk, ZklDesk *answer, ZklTime until, int timeout)
+wait_for_answer(ZklDesk *desk, ZklDesk *answer, ZklTime until)
 {
 	uint64		answered = zkl_desk_with_state(my_word, ZKL_DESK_ANSWERED);
 	uint64		word;
@@ -121,7 +121,10 @@ wait_for_answer(ZklDesk *desk, ZklDesk *answer, ZklTime until, int timeout)
 	while ((word = pg_atomic_read_u64(&desk->word)) == my_word)
 	{
 		if (zkl_now() >= until)
-			raise_no_answer(&zkl_slips[MyProcNumber].question, timeout);
+		{
+			leave_desk(0, PointerGetDatum(desk));
+			return false;
+		}
 		wait_a_little(until, 100);
 	}
 	return word == answered && copy_answer(desk, answer);
@@ -140,10 +143,11 @@ count_answers(void)
 
 /*
  * Wait for a free mailbox and take it. Time in which the coordinator answers other backends is
- * not its failure, so each such answer moves the deadline *until to "timeout" ms from then.
+ * not its failure, so each such answer moves the deadline *until to "timeout" ms from then,
+ * unless that is 0. Returns NULL at the deadline, or after QUEUEING_MAX_MS.
  */
 static ZklDesk *
-queue_for_desk(const ZklQuestion *question, int first, ZklTime *until, int timeout)
+queue_for_desk(int first, ZklTime *until, int timeout)
 {
 	ZklTime		start = zkl_now();
 	uint32		answers = count_answers();
@@ -154,14 +158,8 @@ queue_for_desk(const ZklQuestion *question, int first, ZklTime *until, int timeo
 		ZklTime		now = zkl_now();
 		uint32		before = answers;
 
-		if (now >= *until)
-			raise_no_answer(question, timeout);
-		if (now - start >= ZKL_MS(QUEUEING_MAX_MS))
-			ereport(ERROR,
-					(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
-					 errmsg("too many concurrent queries to %s", zkl_coordinator_name()),
-					 errdetail("Queries of other backends kept this one waiting for %d ms.", QUEUEING_MAX_MS),
-					 errhint("Run fewer jobs or monitoring queries at the same time.")));
+		if (now >= *until || now - start >= ZKL_MS(QUEUEING_MAX_MS))
+			return NULL;
 
 		/*
 		 * A mailbox may be free only for a moment. A long wait means that
@@ -169,7 +167,7 @@ queue_for_desk(const ZklQuestion *question, int first, ZklTime *until, int timeo
 		 */
 		wait_a_little(*until, now - start < ZKL_MS(500) ? 5 : 20);
 		answers = count_answers();
-		if (answers != before)
+		if (answers != before && timeout > 0)
 			*until = zkl_now() + ZKL_MS(timeout);
 	}
 	return desk;
@@ -177,37 +175,63 @@ queue_for_desk(const ZklQuestion *question, int first, ZklTime *until, int timeo
 
 /* Notify the worker and wait for the answer. An error or an exit gives up the mailbox. */
 static bool
-query_at_desk(ZklDesk *desk, ZklDesk *answer, ZklTime until, int timeout)
+query_at_desk(ZklDesk *desk, ZklDesk *answer, ZklTime until)
 {
 	bool		answered;
 
 	PG_ENSURE_ERROR_CLEANUP(leave_desk, PointerGetDatum(desk));
 	{
 		zkl_wake_worker();
-		answered = wait_for_answer(desk, answer, until, timeout);
+		answered = wait_for_answer(desk, answer, until);
 	}
 	PG_END_ENSURE_ERROR_CLEANUP(leave_desk, PointerGetDatum(desk));
 	return answered;
+}
+
+/* Returns NULL if there is no answer by *until, which queue_for_desk() can move. */
+static ZklDesk *
+query(const ZklQuestion *question, int first, ZklTime *until, int timeout)
+{
+	ZklDesk    *answer = palloc(sizeof(ZklDesk));
+	ZklDesk    *desk;
+
+	zkl_slips[MyProcNumber].question = *question;
+	while ((desk = queue_for_desk(first, until, timeout)) != NULL)
+	{
+		if (query_at_desk(desk, answer, *until))
+			return answer;
+		if (zkl_now() >= *until)
+			break;
+	}
+	pfree(answer);
+	return NULL;
 }
 
 ZklDesk *
 zkl_inquire(const ZklQuestion *question, bool looks, int timeout)
 {
 	ZklTime		until = zkl_now() + ZKL_MS(timeout);
-	ZklDesk    *answer = palloc(sizeof(ZklDesk));
-	bool		answered = false;
-	ZklDesk    *desk;
+	ZklDesk    *answer;
 
 	zkl_require_valid_config();
-	zkl_slips[MyProcNumber].question = *question;
-	while (!answered)
-	{
-		desk = queue_for_desk(question, looks ? ZKL_DESKS_OPERATORS : 0, &until, timeout);
-		answered = query_at_desk(desk, answer, until, timeout);
-		if (!answered && zkl_now() >= until)
-			raise_no_answer(question, timeout);
-	}
+	answer = query(question, looks ? ZKL_DESKS_OPERATORS : 0, &until, timeout);
+	if (answer == NULL && zkl_now() >= until)
+		raise_no_answer(question, timeout);
+	if (answer == NULL)
+		ereport(ERROR,
+				(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
+				 errmsg("too many concurrent queries to %s", zkl_coordinator_name()),
+				 errdetail("Queries of other backends kept this one waiting for %d ms.", QUEUEING_MAX_MS),
+				 errhint("Run fewer jobs or monitoring queries at the same time.")));
 	return answer;
+}
+
+ZklDesk *
+zkl_inquire_quietly(const ZklQuestion *question, int timeout, bool patient)
+{
+	ZklTime		until = zkl_now() + ZKL_MS(timeout);
+
+	return query(question, ZKL_DESKS_OPERATORS, &until, patient ? timeout : 0);
 }
 
 /* ------------------------------------------------------------------------

@@ -21,6 +21,12 @@
 extern ZklDesk *zkl_inquire(const ZklQuestion *question, bool looks, int timeout);
 
 /*
+ * The same for a query that is optional. It returns NULL instead of raising an error, and reads no
+ * catalog. Unless it is "patient", time spent behind other backends counts too.
+ */
+extern ZklDesk *zkl_inquire_quietly(const ZklQuestion *question, int timeout, bool patient);
+
+/*
  * The same for those who look for deadlocks, and have something else to wait for. To begin
  * fails while others ask and no desk is free. The latch is set when there is an answer, which
  * is taken once. One question at a time; it can be dropped at any moment.

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * listing.c
- *	  List the locks and the tick records that etcd has, one page at a time.
+ *	  List the locks and the records of jobs that etcd has, one page at a time.
  *
  * A page is one range read of at most ZKL_LIST_ITEMS keys. The cursor is the key
  * at which the next read starts, without the folder that is listed. Other
@@ -33,7 +33,7 @@ make_key(const Etcd *etcd, const ZklQuestion *question, const char *rest, char k
 {
 	char		folder[ZKL_NOTE_PATH_SIZE];
 
-	zkl_note_folder(folder, etcd->target.root, true);
+	zkl_folder_of_notes(folder, etcd->target.root, question->note.kind);
 	return (size_t) snprintf(key, LIST_KEY_SIZE, "%s/%s", lists_jobs(question) ? folder : etcd->target.root, rest);
 }
 

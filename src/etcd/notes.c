@@ -4,6 +4,7 @@
  *	  Notes: what servers keep with the cluster beside their locks.
  *
  *		<root>/.zklock/ticks/<name>				TICK, without a lease
+ *		<root>/.zklock/jobs/<name>				JOB, without a lease
  *		<root>/.zklock/waits/<session>-<part>	WAITS, on the session's lease
  *
  * A note's version is the key's mod_revision, which no other write will ever have.
@@ -29,8 +30,10 @@ note_key(const Etcd *etcd, const ZklQuestion *question, char buf[ZKL_NOTE_PATH_S
 {
 	const ZklNote *note = &question->note;
 
-	zkl_note_path(buf, etcd->target.root, note->kind == ZKL_NOTE_TICK ? question->name : NULL,
-				  note->session != 0 ? note->session : etcd->session, note->part);
+	if (note->kind == ZKL_NOTE_WAITS)
+		zkl_note_path(buf, etcd->target.root, NULL, note->session != 0 ? note->session : etcd->session, note->part);
+	else
+		zkl_path_of_note(buf, etcd->target.root, note->kind, question->name);
 }
 
 static EtcdTxn *
@@ -41,9 +44,9 @@ read_txn(Etcd *etcd, const ZklQuestion *question)
 
 	note_key(etcd, question, key);
 	(void) etcd_get(&etcd->arena, txn, ETCD_THEN, key);
-	if (question->note.kind == ZKL_NOTE_TICK)
+	if (question->note.kind != ZKL_NOTE_WAITS && !question->may_be_stale)
 	{
-		zkl_note_folder(key, etcd->target.root, true);
+		zkl_folder_of_notes(key, etcd->target.root, question->note.kind);
 		strcat(key, "/");
 		etcd_get_all(&etcd->arena, txn, ETCD_THEN, key)->count_only = true;
 	}

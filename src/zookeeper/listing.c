@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * listing.c
- *	  List the locks and the tick records that ZooKeeper has, one page at a time.
+ *	  List the locks and the records of jobs that ZooKeeper has, one page at a time.
  *
  * A page has the next ZKL_LIST_ITEMS children of one directory, in byte order.
  * The worker reads each of them: the children of a lock directory, or the data
- * of a tick record. The cursor is the name of the last child. The backend
+ * of a record. The cursor is the name of the last child. The backend
  * descends into subdirectories.
  *
  * ZooKeeper returns a directory only as a whole, so the worker keeps the list
@@ -58,7 +58,7 @@ directory_path(const Zk *zk, const ZklQuestion *question, char path[ZKL_NOTE_PAT
 	int			length = directory_length(question->name);
 
 	if (lists_jobs(question))
-		zkl_note_folder(path, zk->target.root, true);
+		zkl_folder_of_notes(path, zk->target.root, question->note.kind);
 	else if (length == 0)
 		snprintf(path, ZKL_NOTE_PATH_SIZE, "%s", zk->target.root);
 	else
@@ -138,7 +138,7 @@ send_item(Zk *zk, int place, int item, ZklTime now)
 
 	if (lists_jobs(&asked->question))
 	{
-		zkl_note_path(path, zk->target.root, name, 0, 0);
+		zkl_path_of_note(path, zk->target.root, asked->question.note.kind, name);
 		return zk_sent(zk, zkl_send_get(op, path, false), now);
 	}
 	zkl_dir_path(path, zk->target.root, name);
@@ -181,6 +181,10 @@ zk_listing_send(Zk *zk, int place, ZklTime now)
 	kept = kept_list(zk, path);
 	if (question->cursor[0] != '\0' && strcmp(kept->path, path) == 0)
 		return send_page(zk, place, kept, now);
+
+	/* Reads that follow a write are current on any server. */
+	if (question->note.kind == ZKL_NOTE_JOB && !zk_write_member(zk, zk_op(zk, NULL, -1, now), now))
+		return false;
 	return zk_sent(zk, zkl_send_list(listing_op(zk, on_directory, place, 0, now), path, false), now);
 }
 

@@ -4,6 +4,7 @@
  *	  Notes: what servers keep with the ensemble beside their locks.
  *
  *		<root>/.zklock/ticks/<name>				TICK, persistent
+ *		<root>/.zklock/jobs/<name>				JOB, like a TICK
  *		<root>/.zklock/waits/<session>-<part>	WAITS, ephemeral
  *
  * ZooKeeper counts how often a node was written, and begins at 0 again with another node of
@@ -53,7 +54,7 @@ node_version(int64_t version)
 static void
 folder_path(const Zk *zk, const ZklNote *note, char buf[ZKL_NOTE_PATH_SIZE])
 {
-	zkl_note_folder(buf, zk->target.root, note->kind == ZKL_NOTE_TICK);
+	zkl_folder_of_notes(buf, zk->target.root, note->kind);
 }
 
 static void
@@ -61,8 +62,10 @@ note_path(const Zk *zk, const ZklQuestion *question, char buf[ZKL_NOTE_PATH_SIZE
 {
 	const ZklNote *note = &question->note;
 
-	zkl_note_path(buf, zk->target.root, note->kind == ZKL_NOTE_TICK ? question->name : NULL,
-				  note->session != 0 ? note->session : zk->session, note->part);
+	if (note->kind == ZKL_NOTE_WAITS)
+		zkl_note_path(buf, zk->target.root, NULL, note->session != 0 ? note->session : zk->session, note->part);
+	else
+		zkl_path_of_note(buf, zk->target.root, note->kind, question->name);
 }
 
 /* A request for this place's question. */
@@ -87,7 +90,7 @@ send_read(Zk *zk, int place, ZklTime now)
 	const ZklQuestion *question = &zk->asked[place].question;
 	char		path[ZKL_NOTE_PATH_SIZE];
 
-	if (question->note.kind == ZKL_NOTE_TICK)
+	if (question->note.kind != ZKL_NOTE_WAITS && !question->may_be_stale)
 	{
 		folder_path(zk, &question->note, path);
 		if (!zk_write_member(zk, zk_op(zk, NULL, -1, now), now) ||
@@ -112,7 +115,7 @@ send_create(Zk *zk, int place, ZklTime now)
 		return false;
 	note_path(zk, question, path);
 	return zk_sent(zk, zkl_send_create(note_op(zk, place, on_written, now), path, note->data, note->len,
-									   note->kind == ZKL_NOTE_TICK ? ZKL_CREATE_PERSISTENT :
+									   note->kind != ZKL_NOTE_WAITS ? ZKL_CREATE_PERSISTENT :
 									   ZKL_CREATE_EPHEMERAL, zk->target.creator_only), now);
 }
 
@@ -129,7 +132,7 @@ send_write(Zk *zk, int place, ZklTime now)
 	folder_path(zk, note, folder);
 	note_path(zk, question, path);
 	return zk_sent(zk, zkl_send_if(note_op(zk, place, on_written, now), folder,
-								   note->kind == ZKL_NOTE_TICK ? folder_version(note->version) :
+								   note->kind != ZKL_NOTE_WAITS ? folder_version(note->version) :
 								   ZKL_ANY_VERSION,
 								   path, node_version(note->version),
 								   note->len > 0 ? note->data : NULL, note->len), now);

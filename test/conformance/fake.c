@@ -409,7 +409,7 @@ note_of(Fake *fake, const ZklQuestion *question)
 	int64_t		session = question->note.session != 0 ? question->note.session : fake->session;
 	FakeNote   *unused = NULL;
 
-	if (question->note.kind == ZKL_NOTE_TICK)
+	if (question->note.kind != ZKL_NOTE_WAITS)
 		session = 0;
 	for (int i = 0; i < MAX_NOTES; i++)
 	{
