@@ -351,9 +351,9 @@ zkl_holds_add(const char *name, int entryno, ZklMode mode, int64 token)
 	return hold;
 }
 
-/* Let the lock go and forget it. The last hold takes this one's place. */
-void
-zkl_hold_drop(ZklHold *hold)
+/* Returns the hold's entry number. The last hold takes this one's place. */
+static int
+forget_hold(ZklHold *hold)
 {
 	int			position = hold - zkl_holds;
 	int			entryno = hold->entryno;
@@ -375,7 +375,19 @@ zkl_hold_drop(ZklHold *hold)
 		zkl_holds[position] = zkl_holds[zkl_nholds];
 		raise_level_bound(position + 1, zkl_holds[position].level_bound);
 	}
-	zkl_entry_let_go(entryno);
+	return entryno;
+}
+
+void
+zkl_hold_drop(ZklHold *hold)
+{
+	zkl_entry_let_go(forget_hold(hold));
+}
+
+void
+zkl_hold_retire(ZklHold *hold)
+{
+	zkl_pending_add(forget_hold(hold));
 }
 
 static bool

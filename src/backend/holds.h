@@ -139,6 +139,12 @@ extern void zkl_hold_release(ZklHold *hold);
 extern void zkl_hold_drop(ZklHold *hold);
 extern void zkl_holds_drop_all(void);
 
+/*
+ * Forget the hold, but keep its entry as a pending one. The lock stays taken until
+ * zkl_pending_let_go(), and its loss no longer concerns the transaction.
+ */
+extern void zkl_hold_retire(ZklHold *hold);
+
 /* To acquire a lost lock again has succeeded, or has failed. */
 extern void zkl_holds_drop_superseded(void);
 extern void zkl_holds_restore_superseded(void);

@@ -138,6 +138,10 @@ typedef struct ZklEntry
 	/* the owner's, at any time; informational */
 	pg_atomic_uint32 levels;	/* ZKL_LEVEL_ at which it is held or wanted */
 
+	/* the owner's, while it holds the lock; see zkl_entry_limit_time() */
+	pg_atomic_uint64 expires_at;	/* ZklTime; 0 = no limit */
+	ZklTime		time_limit;		/* for messages; written before expires_at */
+
 	/*
 	 * the coordinator's, in the worker, see there; the worker clears it when
 	 * the session is over. The next worker's coordinator goes on with it
@@ -176,6 +180,9 @@ typedef struct ZklEntry
 extern int	zkl_entry_take(void);
 extern void zkl_entry_submit(int entryno);
 extern void zkl_entry_let_go(int entryno);
+
+/* Has the worker take a granted lock away "limit" microseconds after "since". 0 ends the limit. */
+extern void zkl_entry_limit_time(int entryno, ZklTime since, ZklTime limit);
 
 /* Like zkl_entry_submit(), but the caller notifies the worker later, with zkl_ring_doorbells(). */
 extern void zkl_entry_stage(int entryno);

@@ -141,6 +141,7 @@ shmem_startup(void)
 			pg_atomic_init_u32(&entry->queued, 0);
 			pg_atomic_init_u32(&entry->behind_reader, 0);
 			pg_atomic_init_u32(&entry->levels, 0);
+			pg_atomic_init_u64(&entry->expires_at, 0);
 		}
 		for (int i = 0; i < zkl_doorbell_count(); i++)
 			pg_atomic_init_u64(&zkl_doorbell_words()[i], 0);
@@ -248,6 +249,7 @@ zkl_entry_take(void)
 		pg_atomic_write_u32(&entry->ahead, 0);
 		pg_atomic_write_u32(&entry->queued, 0);
 		pg_atomic_write_u32(&entry->behind_reader, 0);
+		pg_atomic_write_u64(&entry->expires_at, 0);
 		entry->granted_at = 0;
 		return entryno;
 	}
@@ -274,6 +276,22 @@ zkl_entry_let_go(int entryno)
 {
 	Assert(pg_atomic_read_u32(&zkl_shared->entries[entryno].phase) >= ZKL_PHASE_WANTED);
 	pg_atomic_fetch_or_u32(&zkl_shared->entries[entryno].flags, ZKL_FLAG_LET_GO);
+	zkl_ring_doorbell(entryno);
+}
+
+void
+zkl_entry_limit_time(int entryno, ZklTime since, ZklTime limit)
+{
+	ZklEntry   *entry = &zkl_shared->entries[entryno];
+
+	if (limit == 0)
+	{
+		pg_atomic_write_u64(&entry->expires_at, 0);
+		return;
+	}
+	entry->time_limit = limit;
+	pg_write_barrier();
+	pg_atomic_write_u64(&entry->expires_at, (uint64) (since + limit));
 	zkl_ring_doorbell(entryno);
 }
 

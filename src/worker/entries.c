@@ -28,7 +28,11 @@
 #define TICK_PERIOD		ZKL_MS(1000)
 #define LOSSES_LOGGED	100		/* lines about lost locks, per tick */
 
+/* No time limit of an entry ends before this. */
+static ZklTime next_expiry = PG_INT64_MAX;
+
 static void look_at_entry(int entryno);
+static bool is_held(int entryno);
 static void adopt_entry(int entryno, bool session_goes_on);
 static void publish_loss(int entryno, uint32 how, const char *cause);
 static void wake_owner(ZklEntry *entry);
@@ -219,6 +223,8 @@ look_at_entry(int entryno)
 		return;
 	}
 	count_reached(entry, phase, flags);
+	if (pg_atomic_read_u64(&entry->expires_at) != 0)
+		next_expiry = Min(next_expiry, (ZklTime) pg_atomic_read_u64(&entry->expires_at));
 	if (phase == ZKL_PHASE_WANTED && request->state == REQUEST_NONE)
 		make_request(entryno);
 	if ((flags & (ZKL_FLAG_ASKED | ZKL_FLAG_ANSWERED)) == ZKL_FLAG_ASKED)
@@ -382,6 +388,29 @@ take_away(int entryno)
 	zkl_worker.nto_give_up += request->to_give_up - before;
 	if (!request->to_give_up)
 		zkl_worker.ops->give_up(zkl_worker.coordinator, entryno);
+}
+
+/* Takes away the locks of jobs whose timeout has passed, and finds the next such time. */
+static void
+enforce_time_limits(ZklTime now)
+{
+	next_expiry = PG_INT64_MAX;
+	for (int i = 0; i < zkl_shared->nentries; i++)
+	{
+		ZklEntry   *entry = &zkl_shared->entries[i];
+		ZklTime		expires_at = is_held(i) ? (ZklTime) pg_atomic_read_u64(&entry->expires_at) : 0;
+
+		if (expires_at == 0 || (pg_atomic_read_u32(&entry->flags) & ZKL_FLAG_LOST))
+			continue;
+		if (expires_at > now)
+		{
+			next_expiry = Min(next_expiry, expires_at);
+			continue;
+		}
+		pg_read_barrier();
+		snprintf(entry->breaker, sizeof(entry->breaker), "the job's timeout of %.10g s", (double) entry->time_limit / 1e6);
+		take_away(i);
+	}
 }
 
 /*
@@ -570,6 +599,8 @@ zkl_entries_lose_all(void)
 void
 zkl_entries_tick(ZklTime now)
 {
+	if (now >= next_expiry)
+		enforce_time_limits(now);
 	if (now < zkl_worker.next_tick)
 		return;
 	zkl_worker.next_tick = now + TICK_PERIOD;
