@@ -46,7 +46,11 @@ $(BUILD)/test_%: test_%.c $(LINKED) $(HEADERS) Makefile | $(BUILD)
 
 $(BUILD)/test_queue: sim_queue.c
 $(BUILD)/test_near_miss: $(SRC)/common/near_miss.c
-$(BUILD)/test_calendar: $(SRC)/backend/job/calendar.c
+
+# The pure files of scheduled jobs.
+JOB = $(addprefix $(SRC)/backend/job/,calendar.c cron.c record.c status.c turns.c)
+$(BUILD)/test_calendar $(BUILD)/test_cron $(BUILD)/test_job_record $(BUILD)/test_job_turns: $(JOB:$(SRC)/%.c=$(BUILD)/parts/%.o)
+$(BUILD)/fuzz_jobs: $(JOB)
 
 # With parts that can be taken out.
 $(BUILD)/test_etcd_%: UNIT_CFLAGS += -DZKL_ETCD_LEASE_BREAKABLE
@@ -83,7 +87,7 @@ $(BUILD)/test_worker $(BUILD)/test_deadlock: $(BUILD)/%: %.c $(WORKER) $(BACKEND
 		-I$(PG_INCLUDE) -I$(shell $(PG_CONFIG) --pkgincludedir)/internal -o $@ $< ../conformance/fake.c $(FILES)
 
 $(BUILD)/fuzz_%: fuzz_%.c $(PARTS) $(HEADERS) Makefile | $(BUILD)
-	$(FUZZ_CC) $(FUZZ_CFLAGS) -o $@ $< $(PARTS)
+	$(FUZZ_CC) $(FUZZ_CFLAGS) -o $@ $(filter %.c,$^)
 
 $(BUILD)/fuzz_etcd: FUZZ_CFLAGS += -I$(SRC)/etcd/grpc
 $(BUILD)/fuzz_etcd: fuzz_etcd.c $(PARTS) $(HEADERS) Makefile | $(BUILD)

@@ -3,7 +3,7 @@
  * test_calendar.c
  *	  The ticks of a schedule, and the choice of the next one.
  *
- * test/t/jobs/193_job_calendar.pl compares the calendar with PostgreSQL in real time zones.
+ * test/t/jobs/193_job_calendar.pl and 300_cron_schedules.pl check the calendar in real time zones.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -29,18 +29,28 @@ date(int year, int month, int day)
 
 /* A zone is UTC until 2000-01-10, and then ahead of it by *zone. NULL stays UTC. */
 static int64_t
-to_instant(int64_t wall_clock, void *zone)
+offset_at(int64_t instant, void *zone, int64_t *until)
 {
-	int64_t		shift = zone != NULL ? *(int64_t *) zone : 0;
-
-	return wall_clock - shift >= 9 * DAY ? wall_clock - shift : wall_clock;
+	*until = instant < 9 * DAY ? 9 * DAY : ZKL_CALENDAR_NEVER;
+	return instant >= 9 * DAY && zone != NULL ? *(int64_t *) zone : 0;
 }
 
 static ZklCalendar
 calendar_of(int32_t months, int32_t days, int64_t elapsed, int64_t first_at)
 {
-	ZklCalendar calendar = {.every = {months, days, elapsed}, .first_at = first_at, .to_instant = to_instant};
+	ZklCalendar calendar = {.pattern.every = {months, days, elapsed}, .first_at = first_at, .offset_at = offset_at};
 
+	return calendar;
+}
+
+static ZklCalendar
+cron_calendar(const char *schedule, int64_t first_at)
+{
+	ZklCalendar calendar = {.first_at = first_at, .offset_at = offset_at};
+	ZklPatternFault fault;
+
+	if (!zkl_pattern_parse(schedule, &calendar.pattern, &fault))
+		CHECK(false, "\"%s\" is a schedule", schedule);
 	return calendar;
 }
 
@@ -111,9 +121,77 @@ test_zones(void)
 	CHECK_INT(zkl_calendar_number(&daily, zkl_calendar_tick(&daily, 9)), 10, "a day that the zone skips merges with the next");
 }
 
+static void
+test_cron_clock_changes(void)
+{
+	int64_t		change = 9 * DAY;
+	int64_t		shift = HOUR;
+	ZklCalendar fixed = cron_calendar("30 0,23 * * *", 0);
+	ZklCalendar wild = cron_calendar("*/30 0,23 * * *", 0);
+
+	fixed.zone = wild.zone = &shift;
+	CHECK_INT(zkl_calendar_next(&fixed, change), change + HOUR / 2, "a skipped fixed time moves forward");
+	CHECK_INT(zkl_calendar_next(&wild, change - 1), change + 22 * HOUR, "a skipped time with * is left out");
+	shift = -HOUR;
+	CHECK_INT(zkl_calendar_next(&fixed, change - HOUR), change + HOUR / 2, "a repeated fixed time is the second one");
+	CHECK_INT(zkl_calendar_next(&wild, change - HOUR), change - HOUR / 2, "a repeated time with * is the first one");
+	CHECK_INT(zkl_calendar_next(&wild, change), change + HOUR / 2, "and the second one");
+}
+
+static void
+test_cron_search(void)
+{
+	static const char *const schedules[] = {"* * * * *", "7 3 * * *", "0 0 29 2 *", "*/7 1-5 $ * mon", "59 23 * * fri#5", "15,45 0,23 * * *"};
+	ZklCalendar calendar = cron_calendar("* * * * *", ZKL_CALENDAR_BEGIN);
+	ZklProgress progress = {.has_last = true, .last = ZKL_CALENDAR_BEGIN};
+	uint64_t	seed = 1;
+	int			wrong = 0;
+
+	CHECK_INT(zkl_calendar_next(&calendar, INT64_MIN), ZKL_CALENDAR_BEGIN, "cron ticks begin with the calendar");
+	CHECK_INT(zkl_calendar_latest(&calendar, INT64_MAX), ZKL_CALENDAR_END - 60 * SECOND, "and end with it");
+	CHECK(zkl_calendar_next(&calendar, INT64_MAX) == ZKL_CALENDAR_NEVER && zkl_calendar_latest(&calendar, INT64_MIN) == NONE,
+		  "there is none beyond");
+	CHECK_INT(zkl_calendar_plan(&calendar, &progress, true, 0, 0).skipped, ZKL_CALENDAR_MAX_COUNT, "a plan does not count for ever");
+	calendar = cron_calendar("0 0 30 2 *", 0);
+	CHECK(zkl_calendar_next(&calendar, 0) == ZKL_CALENDAR_NEVER && zkl_calendar_latest(&calendar, 999 * DAY) == NONE,
+		  "30 February never comes");
+
+	for (int i = 0; i < 3000; i++)
+	{
+		int64_t		shift = check_between(&seed, -4, 4) * HOUR / 2;
+		int64_t		instant = i % 2 == 0 ? check_between(&seed, 8 * DAY, 10 * DAY) : check_between(&seed, 0, 99999 * DAY);
+		int64_t		latest;
+
+		calendar = cron_calendar(schedules[check_between(&seed, 0, 5)], -9999 * DAY);
+		calendar.zone = &shift;
+		latest = zkl_calendar_latest(&calendar, instant);
+		wrong += latest > instant || !zkl_calendar_has_tick(&calendar, latest) || zkl_calendar_next(&calendar, latest) <= instant ||
+			zkl_calendar_next(&calendar, latest) != zkl_calendar_next(&calendar, instant);
+	}
+	CHECK_INT(wrong, 0, "the latest and the next tick of an instant are neighbors");
+}
+
+static void
+test_skips(ZklCalendar calendar)
+{
+	ZklProgress progress = {.has_last = true, .last = 0, .has_skip = true, .skipped_to = 2 * HOUR};
+	ZklPlan		plan;
+
+	calendar.max_delay = DAY;
+	plan = zkl_calendar_plan(&calendar, &progress, true, 5 * HOUR, 5 * HOUR);
+	CHECK(plan.tick == 3 * HOUR && plan.skipped == 0, "a skip includes its own instant, and is no gap");
+	CHECK_INT(zkl_calendar_plan(&calendar, &progress, true, 3 * HOUR - 1, DAY).verdict, ZKL_VERDICT_NOT_DUE, "skipped ticks are not due");
+	progress.has_unfinished = true;
+	progress.unfinished = HOUR + 1;
+	CHECK_INT(zkl_calendar_plan(&calendar, &progress, true, 5 * HOUR, DAY).tick, 3 * HOUR, "a skip covers a tick of another schedule");
+	CHECK_INT(zkl_calendar_closes_at(&calendar, HOUR), DAY + HOUR, "a tick closes after max_delay");
+	calendar.max_delay = 0;
+	CHECK_INT(zkl_calendar_closes_at(&calendar, HOUR), 2 * HOUR, "or else at the next tick");
+}
+
 /* The schedule is hourly from instant 0. Times are minutes. */
 static void
-test_plans(void)
+test_plans(ZklCalendar calendar)
 {
 	static const struct
 	{
@@ -150,7 +228,6 @@ test_plans(void)
 
 	for (size_t i = 0; i < sizeof(cases) / sizeof(*cases); i++)
 	{
-		ZklCalendar calendar = calendar_of(0, 0, HOUR, 0);
 		ZklProgress progress = {.has_last = cases[i].last != NONE, .has_unfinished = cases[i].unfinished != NONE};
 		ZklPlan		plan;
 
@@ -169,6 +246,11 @@ main(void)
 	test_periods();
 	test_months();
 	test_zones();
-	test_plans();
+	test_cron_clock_changes();
+	test_cron_search();
+	test_plans(calendar_of(0, 0, HOUR, 0));
+	test_plans(cron_calendar("@hourly", 0));
+	test_skips(calendar_of(0, 0, HOUR, 0));
+	test_skips(cron_calendar("@hourly", 0));
 	return check_done();
 }

@@ -3,8 +3,9 @@
  * calendar.h
  *	  The ticks of a schedule, and which of them a job runs next.
  *
- * tick		an instant at which the job is due. Tick n is first_at + n * every; it is never
- *			computed from tick n - 1, which would stay on the 28th after February.
+ * tick		an instant at which the job is due. With a period, tick n is first_at + n * every; it
+ *			is never computed from tick n - 1, which would stay on the 28th after February.
+ *			The ticks of a cron expression have no numbers.
  * open		a tick that is due and not yet too late. Without a maximum delay that is the latest
  *			tick only. With one, it is every tick that is younger than the delay.
  *
@@ -21,6 +22,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include "backend/job/cron.h"
+
 #define ZKL_CALENDAR_SECOND	INT64_C(1000000)
 #define ZKL_CALENDAR_DAY	(86400 * ZKL_CALENDAR_SECOND)
 
@@ -29,26 +32,33 @@
 #define ZKL_CALENDAR_END	(2921940 * ZKL_CALENDAR_DAY)
 #define ZKL_CALENDAR_NEVER	INT64_MAX
 
-/* Exactly one field is positive, and the others are zero. */
-typedef struct ZklPeriod
-{
-	int32_t		months;			/* on the wall clock */
-	int32_t		days;			/* on the wall clock */
-	int64_t		elapsed;		/* microseconds, at least one second */
-} ZklPeriod;
+/* An instant that is absent. It precedes all others, and equals PostgreSQL's DT_NOBEGIN. */
+#define ZKL_CALENDAR_NONE	INT64_MIN
+
+/* A plan counts at most this many skipped ticks of a cron expression. */
+#define ZKL_CALENDAR_MAX_COUNT	100000
 
 typedef struct ZklCalendar
 {
-	ZklPeriod	every;
-	int64_t		first_at;		/* wall-clock time within the covered years */
+	ZklPattern	pattern;
+
+	/*
+	 * Within the covered years. With a period, it is the wall-clock time of
+	 * tick 0. With a cron expression, no tick precedes this instant.
+	 */
+	int64_t		first_at;
 	int64_t		max_delay;		/* microseconds; 0 = none */
 
-	/* Returns the instant of a wall-clock time in "zone". */
-	int64_t		(*to_instant) (int64_t wall_clock, void *zone);
+	/*
+	 * Returns how far the wall clock of "zone" is ahead of UTC at an instant.
+	 * Sets *until to the next instant at which that can change, or to
+	 * ZKL_CALENDAR_NEVER.
+	 */
+	int64_t		(*offset_at) (int64_t instant, void *zone, int64_t *until);
 	void	   *zone;
 } ZklCalendar;
 
-/* What the target or the coordinator has recorded of a job. */
+/* What the target and the coordinator have recorded of a job. */
 typedef struct ZklProgress
 {
 	bool		has_last;
@@ -56,6 +66,8 @@ typedef struct ZklProgress
 	bool		has_unfinished;
 	int64_t		unfinished;		/* a later tick that was started and not
 								 * completed */
+	bool		has_skip;
+	int64_t		skipped_to;		/* no tick at or before this instant runs */
 } ZklProgress;
 
 typedef enum ZklVerdict
@@ -77,11 +89,31 @@ typedef struct ZklPlan
 
 extern bool zkl_period_is_valid(ZklPeriod period);
 
-/* Returns tick number n, where n >= 0. Ticks never decrease with n. */
+/*
+ * Returns the instant of a wall-clock time. As in AT TIME ZONE, a skipped time moves forward, and a
+ * repeated one means its second occurrence.
+ */
+extern int64_t zkl_calendar_instant(const ZklCalendar *calendar, int64_t wall_clock);
+
+/* For a period: returns tick number n, where n >= 0. Ticks never decrease with n. */
 extern int64_t zkl_calendar_tick(const ZklCalendar *calendar, int64_t n);
 
-/* Returns the number of the latest tick at or before the instant, or -1 if there is none. */
+/* For a period: returns the number of the latest tick at or before the instant, or -1. */
 extern int64_t zkl_calendar_number(const ZklCalendar *calendar, int64_t instant);
+
+/* Returns the first tick after any instant, or ZKL_CALENDAR_NEVER. */
+extern int64_t zkl_calendar_next(const ZklCalendar *calendar, int64_t instant);
+
+/* Returns the latest tick at or before any instant, or ZKL_CALENDAR_NONE. */
+extern int64_t zkl_calendar_latest(const ZklCalendar *calendar, int64_t instant);
+
+extern bool zkl_calendar_has_tick(const ZklCalendar *calendar, int64_t instant);
+
+/* Returns the oldest tick after "instant" that is not too late at "now". It may not be due yet. */
+extern int64_t zkl_calendar_next_open(const ZklCalendar *calendar, int64_t instant, int64_t now);
+
+/* Returns the instant at which a tick stops being open, or ZKL_CALENDAR_NEVER. */
+extern int64_t zkl_calendar_closes_at(const ZklCalendar *calendar, int64_t tick);
 
 /*
  * Chooses the oldest tick that is open at "now", still has to run, and is not after "horizon".

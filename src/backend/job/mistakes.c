@@ -76,7 +76,7 @@ zkl_refuse_cron_expression(FunctionCallInfo fcinfo, int argno)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("every must be an interval, not the cron expression \"%s\"", literal),
-				 errhint("Write an interval such as '5 minutes', and give the time of the first tick in first_at.")));
+				 errhint("Write an interval such as '5 minutes', or store the expression with zk_job_schedule and call zk_job_run_due.")));
 }
 
 void
@@ -95,7 +95,7 @@ zkl_warn_about_offset(FunctionCallInfo fcinfo, int argno, const ZklCalendar *cal
 	wall_clock = DatumGetTimestamp(DirectFunctionCall3(timestamp_in, CStringGetDatum(literal), (Datum) 0, typmod));
 	instant = DatumGetTimestampTz(DirectFunctionCall3(timestamptz_in, CStringGetDatum(literal), (Datum) 0, typmod));
 	AtEOXact_GUC(false, settings);
-	if (calendar->to_instant(wall_clock, calendar->zone) != instant)
+	if (zkl_calendar_instant(calendar, wall_clock) != instant)
 		ereport(WARNING,
 				(errmsg("the time zone in first_at \"%s\" is ignored", literal),
 				 errdetail("first_at is a wall-clock time in the zone \"%s\".", time_zone),
@@ -140,9 +140,12 @@ reads_clock(const Node *expression)
 static bool
 starts_at(const ZklCalendar *calendar, TimestampTz instant)
 {
+	ZklCalendar in_session = *calendar;
+
+	in_session.zone = session_timezone;
 	return calendar->first_at % USECS_PER_SEC != 0 &&
-		(calendar->first_at == instant || calendar->to_instant(calendar->first_at, calendar->zone) == instant ||
-		 calendar->to_instant(calendar->first_at, session_timezone) == instant);
+		(calendar->first_at == instant || zkl_calendar_instant(calendar, calendar->first_at) == instant ||
+		 zkl_calendar_instant(&in_session, calendar->first_at) == instant);
 }
 
 /*
@@ -153,7 +156,7 @@ void
 zkl_refuse_moving_start(FunctionCallInfo fcinfo, int argno, const ZklCalendar *calendar)
 {
 	const Node *argument = list_nth(((FuncExpr *) fcinfo->flinfo->fn_expr)->args, argno);
-	bool		harmless = calendar->every.elapsed == USECS_PER_SEC && calendar->first_at % USECS_PER_SEC == 0;
+	bool		harmless = calendar->pattern.every.elapsed == USECS_PER_SEC && calendar->first_at % USECS_PER_SEC == 0;
 
 	if (starts_at(calendar, GetCurrentTransactionStartTimestamp()) ||
 		starts_at(calendar, GetCurrentStatementStartTimestamp()) || (!harmless && reads_clock(argument)))

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * schedule.c
- *	  Build a calendar from the arguments of zk_job_run.
+ *	  Build a calendar from a time zone and the arguments of zk_job_run.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -9,45 +9,59 @@
  */
 #include "postgres.h"
 
-#include "pgtime.h"
-#include "utils/datetime.h"
 #include "utils/timestamp.h"
 
 #include "backend/args.h"
+#include "backend/job/record.h"
 #include "backend/job/schedule.h"
 
-/* As AT TIME ZONE: a skipped time moves forward, and a repeated one means its second occurrence. */
-static int64_t
-to_instant(int64_t wall_clock, void *zone)
-{
-	struct pg_tm tm;
-	fsec_t		fsec;
-
-	if (timestamp2tm(wall_clock, NULL, &tm, &fsec, NULL, NULL) != 0)
-		elog(ERROR, "wall-clock time of a tick is out of range");
-	return wall_clock + DetermineTimeZoneOffset(&tm, zone) * USECS_PER_SEC;
-}
+#define EPOCH_SECONDS	((int64) (POSTGRES_EPOCH_JDATE - UNIX_EPOCH_JDATE) * SECS_PER_DAY)
 
 /*
  * Abbreviations ignore daylight saving time, and offsets count westwards. pg_tzset() takes any
  * unknown name with a digit for such an offset, so digits are refused.
  */
-static pg_tz *
-find_zone(const char *name)
+pg_tz *
+zkl_zone_lookup(const char *name)
 {
 	static const char allowed[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz/_-";
 	pg_tz	   *zone = NULL;
 
 	if (pg_strcasecmp(name, "UTC") == 0)
 		zone = pg_tzset_offset(0);
-	else if (strchr(name, '/') != NULL && name[strspn(name, allowed)] == '\0')
+	else if (strchr(name, '/') != NULL && name[strspn(name, allowed)] == '\0' && strlen(name) < ZKL_ZONE_SIZE)
 		zone = pg_tzset(name);
-	if (zone == NULL || !pg_tz_acceptable(zone))
+	return zone != NULL && pg_tz_acceptable(zone) ? zone : NULL;
+}
+
+pg_tz *
+zkl_zone_find(const char *name)
+{
+	pg_tz	   *zone = zkl_zone_lookup(name);
+
+	if (zone == NULL)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("invalid time zone \"%s\" for a job", name),
 				 errhint("Use \"UTC\" or a name such as \"Europe/Berlin\" from pg_timezone_names. Abbreviations and offsets are not accepted.")));
 	return zone;
+}
+
+int64_t
+zkl_zone_offset_at(int64_t instant, void *zone, int64_t *until)
+{
+	pg_time_t	second = instant / USECS_PER_SEC - (instant % USECS_PER_SEC < 0) + EPOCH_SECONDS;
+	pg_time_t	boundary;
+	long		offset;
+	long		next_offset;
+	int			is_dst;
+	int			next_is_dst;
+	int			found = pg_next_dst_boundary(&second, &offset, &is_dst, &boundary, &next_offset, &next_is_dst, zone);
+
+	if (found < 0)
+		elog(ERROR, "time of a tick is out of range");
+	*until = found > 0 ? (boundary - EPOCH_SECONDS) * USECS_PER_SEC : ZKL_CALENDAR_NEVER;
+	return offset * USECS_PER_SEC;
 }
 
 /* In microseconds, with days of 24 hours and months of 30 days. */
@@ -67,12 +81,12 @@ delay_length(const Interval *delay)
 ZklCalendar
 zkl_schedule_calendar(const Interval *every, Timestamp first_at, const char *time_zone, const Interval *max_delay)
 {
-	ZklCalendar calendar = {.first_at = first_at, .to_instant = to_instant};
+	ZklCalendar calendar = {.first_at = first_at, .offset_at = zkl_zone_offset_at};
 
-	calendar.every.months = every->month;
-	calendar.every.days = every->day;
-	calendar.every.elapsed = every->time;
-	if (!zkl_period_is_valid(calendar.every))
+	calendar.pattern.every.months = every->month;
+	calendar.pattern.every.days = every->day;
+	calendar.pattern.every.elapsed = every->time;
+	if (!zkl_period_is_valid(calendar.pattern.every))
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("invalid period for a job"),
@@ -82,7 +96,7 @@ zkl_schedule_calendar(const Interval *every, Timestamp first_at, const char *tim
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("first_at must be within the years 1 to 9999")));
-	calendar.zone = find_zone(time_zone);
+	calendar.zone = zkl_zone_find(time_zone);
 	if (max_delay != NULL)
 		calendar.max_delay = delay_length(max_delay);
 	return calendar;

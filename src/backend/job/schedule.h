@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * schedule.h
- *	  Build a calendar from the arguments of zk_job_run.
+ *	  Build a calendar from a time zone and the arguments of zk_job_run.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -11,8 +11,18 @@
 #define ZKL_SCHEDULE_H
 
 #include "datatype/timestamp.h"
+#include "pgtime.h"
 
 #include "backend/job/calendar.h"
+
+/* Returns the zone, or NULL unless the name is "UTC" or one such as "Europe/Berlin". */
+extern pg_tz *zkl_zone_lookup(const char *name);
+
+/* The same, but raises 22023. */
+extern pg_tz *zkl_zone_find(const char *name);
+
+/* The function "offset_at" of a ZklCalendar whose zone is a pg_tz. */
+extern int64_t zkl_zone_offset_at(int64_t instant, void *zone, int64_t *until);
 
 /* Returns the calendar, or raises 22023. "max_delay" may be NULL. */
 extern ZklCalendar zkl_schedule_calendar(const Interval *every, Timestamp first_at, const char *time_zone,

@@ -1,0 +1,352 @@
+/*-------------------------------------------------------------------------
+ *
+ * record.c
+ *	  Write and read the job record.
+ *
+ * One table describes the keys for both directions. A key whose value is absent is left out, and
+ * the error takes the room that remains.
+ *
+ * Any client of the coordinator can write a record, and its text reaches terminals. So both
+ * directions replace control characters with spaces.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "backend/job/record.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "common/nodedata.h"
+#include "common/utf8.h"
+
+/* Instants are stored in microseconds since 1970, as in the tick record. */
+#define EPOCH		(10957 * ZKL_CALENDAR_DAY)
+
+/* They cover the calendar in every zone. */
+#define MIN_INSTANT	(ZKL_CALENDAR_BEGIN - 2 * ZKL_CALENDAR_DAY)
+#define MAX_INSTANT	(ZKL_CALENDAR_END + 2 * ZKL_CALENDAR_DAY)
+
+/* A caller is stored as 8 hexadecimal digits and one digit for its state. */
+#define TURN_LENGTH	9
+
+const char *const zkl_job_modes[ZKL_JOB_MODES] = {"retry", "no retry", "target"};
+
+typedef enum Type
+{
+	TYPE_TEXT,
+	TYPE_MODE,
+	TYPE_FLAG,
+	TYPE_NUMBER,				/* from 0 to "limit" */
+	TYPE_INSTANT,
+	TYPE_TURNS
+} Type;
+
+typedef struct Key
+{
+	const char *name;
+	Type		type;
+	size_t		offset;
+	int64_t		limit;			/* of text: the size of its buffer */
+} Key;
+
+#define AT(member)	offsetof(ZklRecord, member)
+
+static const Key keys[] = {
+	{"mode", TYPE_MODE, AT(mode), 0},
+	{"schedule", TYPE_TEXT, AT(schedule), ZKL_SCHEDULE_MAX + 1},
+	{"zone", TYPE_TEXT, AT(zone), ZKL_ZONE_SIZE},
+	{"max_delay", TYPE_NUMBER, AT(max_delay), ZKL_DURATION_MAX},
+	{"timeout", TYPE_NUMBER, AT(timeout), ZKL_DURATION_MAX},
+	{"first_at", TYPE_INSTANT, AT(first_at), 0},
+	{"skipped", TYPE_INSTANT, AT(skipped_to), 0},
+	{"paused", TYPE_FLAG, AT(paused), 0},
+	{"last", TYPE_INSTANT, AT(last_tick), 0},
+	{"token", TYPE_NUMBER, AT(token), INT64_MAX},
+	{"tick", TYPE_INSTANT, AT(tick), 0},
+	{"caller", TYPE_TEXT, AT(caller), ZKL_CALLER_SIZE},
+	{"started", TYPE_INSTANT, AT(started_at), 0},
+	{"open", TYPE_FLAG, AT(unreported), 0},
+	{"took", TYPE_NUMBER, AT(duration), ZKL_DURATION_MAX},
+	{"failures", TYPE_NUMBER, AT(failures), INT32_MAX},
+	{"failed", TYPE_NUMBER, AT(error_token), INT64_MAX},
+	{"error_at", TYPE_INSTANT, AT(error_at), 0},
+	{"turns", TYPE_TURNS, AT(turns), 0},
+	{"until", TYPE_INSTANT, AT(turns.deadline), 0},
+	{"busy", TYPE_INSTANT, AT(turns.tick), 0},
+	{"error", TYPE_TEXT, AT(error), ZKL_ERROR_SIZE} /* must be last */
+};
+
+#define NKEYS		(sizeof(keys) / sizeof(keys[0]))
+
+typedef struct Reading
+{
+	ZklRecord  *record;
+	const char *member_start;	/* just after the previous value */
+	bool		seen[NKEYS];
+} Reading;
+
+void
+zkl_record_init(ZklRecord *record)
+{
+	memset(record, 0, sizeof(*record));
+	for (size_t i = 0; i < NKEYS; i++)
+		if (keys[i].type == TYPE_INSTANT)
+			*(int64_t *) ((char *) record + keys[i].offset) = ZKL_CALENDAR_NONE;
+}
+
+/* Appends a character if it fits whole before "end". "escape" is for JSON. */
+static bool
+put_character(char **at, const char *end, uint32_t c, bool escape)
+{
+	char		bytes[4];
+	size_t		len = 0;
+
+	if (c == ZKL_UTF8_INVALID)
+		c = '?';
+	else if (c < 0x20 || (c >= 0x7F && c <= 0x9F) || c == 0x200E || c == 0x200F ||
+			 (c >= 0x2028 && c <= 0x202E) || (c >= 0x2066 && c <= 0x2069))
+		c = ' ';
+	if (escape && (c == '"' || c == '\\'))
+	{
+		bytes[len++] = '\\';
+		bytes[len++] = (char) c;
+	}
+	else
+		len = zkl_utf8_encode(c, bytes);
+	if (end - *at < (ptrdiff_t) len)
+		return false;
+	memcpy(*at, bytes, len);
+	*at += len;
+	return true;
+}
+
+/* Writes a JSON string whose content has at most "room" bytes. */
+static void
+format_text(char *json, const char *text, size_t room)
+{
+	const char *end = json + 1 + room;
+	size_t		used;
+
+	*json++ = '"';
+	for (size_t left = strlen(text); left > 0; text += used, left -= used)
+		if (!put_character(&json, end, zkl_utf8_decode(text, left, &used), true))
+			break;
+	memcpy(json, "\"", 2);
+}
+
+static void
+format_turns(char *json, const ZklTurns *turns)
+{
+	*json++ = '"';
+	for (int i = 0; i < turns->n; i++)
+		json += snprintf(json, TURN_LENGTH + 1, "%08" PRIx32 "%c", turns->list[i].caller,
+						 '0' + turns->list[i].busy + (turns->list[i].tried ? 4 : 0));
+	memcpy(json, "\"", 2);
+}
+
+/* Writes the JSON text of a value, or "" if it is absent. Text is cut to "room" bytes. */
+static void
+format_value(char json[ZKL_RECORD_SIZE], const ZklRecord *record, const Key *key, size_t room)
+{
+	const void *value = (const char *) record + key->offset;
+	const int64_t *number = value;
+
+	json[0] = '\0';
+	if (key->type == TYPE_TEXT && *(const char *) value != '\0')
+		format_text(json, value, room < (size_t) key->limit ? room : (size_t) key->limit - 1);
+	else if (key->type == TYPE_MODE)
+		format_text(json, zkl_job_modes[record->mode], room);
+	else if (key->type == TYPE_FLAG && *(const bool *) value)
+		snprintf(json, ZKL_RECORD_SIZE, "true");
+	else if (key->type == TYPE_NUMBER && *number > 0)
+		snprintf(json, ZKL_RECORD_SIZE, "%" PRId64, *number < key->limit ? *number : key->limit);
+	else if (key->type == TYPE_INSTANT && *number >= MIN_INSTANT && *number <= MAX_INSTANT)
+		snprintf(json, ZKL_RECORD_SIZE, "%" PRId64, *number + EPOCH);
+	else if (key->type == TYPE_TURNS && record->turns.n > 0)
+		format_turns(json, &record->turns);
+}
+
+/* test_job_record.c checks that the longest values of all other keys leave room for an error. */
+size_t
+zkl_record_write(const ZklRecord *record, char buf[ZKL_RECORD_SIZE])
+{
+	size_t		reserved = strlen(record->unknown) + sizeof(",\"error\":\"\"}");
+	size_t		len = 0;
+
+	for (size_t i = 0; i < NKEYS; i++)
+	{
+		char		json[ZKL_RECORD_SIZE];
+
+		format_value(json, record, &keys[i], ZKL_RECORD_SIZE - reserved - len);
+		if (json[0] != '\0')
+			len += (size_t) snprintf(buf + len, ZKL_RECORD_SIZE - len, "%c\"%s\":%s", i == 0 ? '{' : ',', keys[i].name, json);
+	}
+	return len + (size_t) snprintf(buf + len, ZKL_RECORD_SIZE - len, "%s}", record->unknown);
+}
+
+/* "json" is a valid JSON value. Returns false unless it is a string that fits. */
+static bool
+parse_text(const char *json, char *text, size_t size)
+{
+	const char *end = text + size - 1;
+	size_t		used;
+
+	if (*json++ != '"')
+		return false;
+	for (; *json != '"'; json += used)
+	{
+		uint32_t	c = zkl_utf8_decode(json, strnlen(json, 4), &used);
+
+		if (c == '\\' && json[1] == 'u')
+		{
+			char		digits[5] = {0};
+
+			memcpy(digits, json + 2, 4);
+			c = (uint32_t) strtoul(digits, NULL, 16);
+			c = c >= 0xD800 && c <= 0xDFFF ? '?' : c;
+			used = 6;
+		}
+		else if (c == '\\')
+		{
+			c = strchr("\"\\/", json[1]) != NULL ? (uint32_t) json[1] : ' ';
+			used = 2;
+		}
+		if (!put_character(&text, end, c, false))
+			return false;
+	}
+	*text = '\0';
+	return true;
+}
+
+/* Accepts only the digits that format_value() writes, which excludes an overflow. */
+static bool
+parse_number(const char *json, int64_t low, int64_t high, int64_t *number)
+{
+	char		again[24];
+
+	*number = strtoll(json, NULL, 10);
+	snprintf(again, sizeof(again), "%" PRId64, *number);
+	return strcmp(json, again) == 0 && *number >= low && *number <= high;
+}
+
+static bool
+parse_mode(const char *json, ZklJobMode *mode)
+{
+	char		text[16];
+
+	if (!parse_text(json, text, sizeof(text)))
+		return false;
+	for (*mode = ZKL_JOB_RETRY; *mode < ZKL_JOB_MODES; (*mode)++)
+		if (strcmp(text, zkl_job_modes[*mode]) == 0)
+			return true;
+	return false;
+}
+
+static bool
+parse_turns(const char *json, ZklTurns *turns)
+{
+	char		text[ZKL_TURNS_CALLERS * TURN_LENGTH + 1];
+
+	if (!parse_text(json, text, sizeof(text)))
+		return false;
+	for (char *at = text; *at != '\0'; at += TURN_LENGTH)
+	{
+		ZklTurn    *turn = &turns->list[turns->n++];
+		int			state;
+
+		if (strspn(at, "0123456789abcdef") < TURN_LENGTH || strchr("012456", at[TURN_LENGTH - 1]) == NULL)
+			return false;
+		state = at[TURN_LENGTH - 1] - '0';
+		at[TURN_LENGTH - 1] = '\0';
+		turn->caller = (uint32_t) strtoul(at, NULL, 16);
+		turn->tried = state >= 4;
+		turn->busy = state % 4;
+	}
+	return true;
+}
+
+static bool
+parse_value(const char *json, ZklRecord *record, const Key *key)
+{
+	void	   *value = (char *) record + key->offset;
+
+	switch (key->type)
+	{
+		case TYPE_TEXT:
+			return parse_text(json, value, (size_t) key->limit);
+		case TYPE_MODE:
+			return parse_mode(json, value);
+		case TYPE_FLAG:
+			*(bool *) value = strcmp(json, "true") == 0;
+			return *(bool *) value || strcmp(json, "false") == 0;
+		case TYPE_NUMBER:
+			return parse_number(json, 0, key->limit, value);
+		case TYPE_INSTANT:
+			if (!parse_number(json, MIN_INSTANT + EPOCH, MAX_INSTANT + EPOCH, value))
+				return false;
+			*(int64_t *) value -= EPOCH;
+			return true;
+		case TYPE_TURNS:
+			return parse_turns(json, value);
+	}
+	return false;
+}
+
+static bool
+read_member(const char *name, const char *value, size_t len, void *arg)
+{
+	Reading    *reading = arg;
+	char	   *unknown = reading->record->unknown;
+	const char *member = reading->member_start + strspn(reading->member_start, "{, \t\r\n");
+	size_t		member_len = (size_t) (value + len - member);
+	size_t		kept = strlen(unknown);
+	char		json[ZKL_RECORD_SIZE];
+
+	reading->member_start = value + len;
+	for (size_t i = 0; i < NKEYS; i++)
+	{
+		if (strcmp(name, keys[i].name) != 0)
+			continue;
+		if (reading->seen[i])
+			return false;
+		reading->seen[i] = true;
+		snprintf(json, sizeof(json), "%.*s", (int) len, value);
+		return parse_value(json, reading->record, &keys[i]);
+	}
+	if (kept + 1 + member_len <= ZKL_RECORD_UNKNOWN)
+		snprintf(unknown + kept, member_len + 2, ",%.*s", (int) member_len, member);
+	return true;
+}
+
+static bool
+is_consistent(const ZklRecord *record)
+{
+	ZklPattern	pattern;
+	ZklPatternFault fault;
+
+	if (record->unreported && (record->token == 0 || record->tick == ZKL_CALENDAR_NONE || record->started_at == ZKL_CALENDAR_NONE))
+		return false;
+	if (!zkl_record_is_scheduled(record))
+		return !record->paused && record->skipped_to == ZKL_CALENDAR_NONE && record->timeout == 0;
+	return record->zone[0] != '\0' && zkl_pattern_parse(record->schedule, &pattern, &fault);
+}
+
+bool
+zkl_record_read(const char *bytes, size_t len, ZklRecord *record)
+{
+	char		text[ZKL_RECORD_SIZE + 1] = {0};
+	Reading		reading = {.record = record, .member_start = text};
+
+	zkl_record_init(record);
+	if (len == 0 || len > ZKL_RECORD_SIZE)
+		return false;
+	memcpy(text, bytes, len);
+	if (zkl_json_members(text, len, read_member, &reading) && reading.seen[0] && is_consistent(record))
+		return true;
+	zkl_record_init(record);
+	return false;
+}

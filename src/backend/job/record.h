@@ -1,0 +1,96 @@
+/*-------------------------------------------------------------------------
+ *
+ * record.h
+ *	  The job record: a job's schedule, its latest attempt and its callers.
+ *
+ * The coordinator keeps one for each job, as a JSON object; doc/internals/formats.md has the keys.
+ * It never decides that a tick is done. Only the tick record or the target does.
+ *
+ * Instants are those of calendar.h, and ZKL_CALENDAR_NONE if absent. Text is UTF-8. This file is
+ * pure.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_RECORD_H
+#define ZKL_RECORD_H
+
+#include "backend/job/calendar.h"
+#include "backend/job/turns.h"
+
+#define ZKL_RECORD_SIZE		1024
+#define ZKL_ZONE_SIZE		49
+#define ZKL_CALLER_SIZE		128
+#define ZKL_ERROR_SIZE		640
+
+/* Keys of later releases are kept up to this total length. */
+#define ZKL_RECORD_UNKNOWN	80
+
+/* The longest max_delay and timeout, in microseconds. It is longer than the calendar. */
+#define ZKL_DURATION_MAX	INT64_C(999999999999999999)
+
+typedef enum ZklJobMode
+{
+	ZKL_JOB_RETRY,
+	ZKL_JOB_NO_RETRY,
+	ZKL_JOB_TARGET,
+	ZKL_JOB_MODES
+} ZklJobMode;
+
+extern const char *const zkl_job_modes[ZKL_JOB_MODES];
+
+typedef struct ZklRecord
+{
+	/*
+	 * An operator sets these. zk_job_run sets the mode of a job without a
+	 * schedule.
+	 */
+	char		schedule[ZKL_SCHEDULE_MAX + 1]; /* "" = none */
+	char		zone[ZKL_ZONE_SIZE];
+	ZklJobMode	mode;
+	int64_t		max_delay;		/* microseconds; 0 = none */
+	int64_t		timeout;		/* likewise */
+	int64_t		first_at;
+	int64_t		skipped_to;
+	bool		paused;
+
+	int64_t		last_tick;		/* a copy of the progress, for zk_jobs */
+
+	/* The latest attempt. */
+	int64_t		token;			/* of its lock; 0 = there was none */
+	int64_t		tick;
+	char		caller[ZKL_CALLER_SIZE];
+	int64_t		started_at;
+	bool		unreported;		/* it runs, or has ended without a report */
+	int64_t		duration;		/* microseconds; 0 = not known */
+
+	int64_t		failures;		/* since the last success or skip */
+	int64_t		error_token;	/* of the attempt that "error" describes */
+	int64_t		error_at;
+	char		error[ZKL_ERROR_SIZE];
+
+	ZklTurns	turns;
+	char		unknown[ZKL_RECORD_UNKNOWN + 1];	/* JSON members, each
+													 * after a comma */
+} ZklRecord;
+
+static inline bool
+zkl_record_is_scheduled(const ZklRecord *record)
+{
+	return record->schedule[0] != '\0';
+}
+
+/* Makes the record of a job about which nothing is known. */
+extern void zkl_record_init(ZklRecord *record);
+
+/* Returns the length, which is less than ZKL_RECORD_SIZE. The error is cut to fit. */
+extern size_t zkl_record_write(const ZklRecord *record, char buf[ZKL_RECORD_SIZE]);
+
+/*
+ * Reads any bytes. Returns false, and an empty record, if they are not a JSON object with a mode,
+ * or if a known key has an invalid value. A schedule that is returned can be parsed.
+ */
+extern bool zkl_record_read(const char *bytes, size_t len, ZklRecord *record);
+
+#endif							/* ZKL_RECORD_H */

@@ -1,0 +1,164 @@
+/*-------------------------------------------------------------------------
+ *
+ * turns.c
+ *	  Decide when a caller of a job yields to another one.
+ *
+ * See turns.h for the terms and the rule.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "backend/job/turns.h"
+
+#include <string.h>
+
+#include "backend/job/calendar.h"
+
+/* FNV-1a */
+uint32_t
+zkl_turns_caller(const char *name)
+{
+	uint64_t	hash = UINT32_C(2166136261);
+
+	for (; *name != '\0'; name++)
+		hash = ((hash ^ (unsigned char) *name) * 16777619) & UINT32_MAX;
+	return (uint32_t) hash;
+}
+
+/* Returns turns->n if the caller is not listed. */
+static int
+position_of(const ZklTurns *turns, uint32_t caller)
+{
+	int			i = 0;
+
+	while (i < turns->n && turns->list[i].caller != caller)
+		i++;
+	return i;
+}
+
+static void
+remove_at(ZklTurns *turns, int i)
+{
+	turns->n--;
+	memmove(&turns->list[i], &turns->list[i + 1], (size_t) (turns->n - i) * sizeof(ZklTurn));
+}
+
+/* Moves a caller to the end, or adds it there. A full list loses its first caller. */
+static ZklTurn *
+move_to_end(ZklTurns *turns, uint32_t caller)
+{
+	int			i = position_of(turns, caller);
+	ZklTurn		turn = {.caller = caller};
+
+	if (i < turns->n)
+	{
+		turn = turns->list[i];
+		remove_at(turns, i);
+	}
+	else if (turns->n == ZKL_TURNS_CALLERS)
+		remove_at(turns, 0);
+	turns->list[turns->n] = turn;
+	return &turns->list[turns->n++];
+}
+
+static bool
+is_waiting(const ZklTurn *turn)
+{
+	return turn->busy == ZKL_TURNS_WAITING;
+}
+
+static bool
+must_yield(const ZklTurns *turns, int position)
+{
+	const ZklTurn *turn = &turns->list[position];
+
+	if (position == turns->n || !turn->tried)
+		return false;
+	for (int i = 0; i < (is_waiting(turn) ? position : turns->n); i++)
+		if (is_waiting(&turns->list[i]))
+			return true;
+	return false;
+}
+
+/* In a strict job, the answers for another tick do not count. */
+static void
+turn_to_tick(ZklTurns *turns, const ZklTurnCall *call)
+{
+	if (call->strict && turns->tick != call->tick)
+	{
+		for (int i = 0; i < turns->n; i++)
+			turns->list[i].busy = 0;
+		turns->deadline = ZKL_CALENDAR_NONE;
+	}
+	turns->tick = call->strict ? call->tick : ZKL_CALENDAR_NONE;
+}
+
+/* Removing from the end keeps must_yield() unchanged for the callers that are yet to be visited. */
+static void
+drop_absent(ZklTurns *turns)
+{
+	for (int i = turns->n - 1; i >= 0; i--)
+		if (is_waiting(&turns->list[i]) && !must_yield(turns, i))
+			remove_at(turns, i);
+	turns->deadline = ZKL_CALENDAR_NONE;
+}
+
+void
+zkl_turns_busy(ZklTurns *turns, const ZklTurnCall *call)
+{
+	int			position;
+	ZklTurn    *turn;
+
+	turn_to_tick(turns, call);
+	position = position_of(turns, call->caller);
+	if (position < turns->n && is_waiting(&turns->list[position]))
+		return;
+	turn = move_to_end(turns, call->caller);
+	turn->busy = call->strict ? turn->busy + 1 : ZKL_TURNS_WAITING;
+}
+
+bool
+zkl_turns_yield(ZklTurns *turns, const ZklTurnCall *call)
+{
+	int64_t		latest = call->now + ZKL_TURNS_PATIENCE;
+
+	turn_to_tick(turns, call);
+	if (turns->deadline != ZKL_CALENDAR_NONE && call->now >= turns->deadline &&
+		must_yield(turns, position_of(turns, call->caller)))
+		drop_absent(turns);
+	if (!must_yield(turns, position_of(turns, call->caller)))
+		return false;
+
+	/* A deadline far ahead comes from a wrong clock. */
+	if (turns->deadline == ZKL_CALENDAR_NONE || turns->deadline > latest + ZKL_TURNS_PATIENCE)
+		turns->deadline = call->closes_at < latest + ZKL_TURNS_PATIENCE ?
+			call->now + (call->closes_at - call->now) / 2 : latest;
+	zkl_turns_busy(turns, call);
+	return true;
+}
+
+void
+zkl_turns_start(ZklTurns *turns, const ZklTurnCall *call)
+{
+	ZklTurn    *turn;
+
+	turn_to_tick(turns, call);
+	turn = move_to_end(turns, call->caller);
+	turn->tried = true;
+	turn->busy = 0;
+	turns->deadline = ZKL_CALENDAR_NONE;
+}
+
+void
+zkl_turns_success(ZklTurns *turns, bool strict)
+{
+	if (strict)
+		turns->n = 0;
+	for (int i = 0; i < turns->n; i++)
+	{
+		turns->list[i].tried = false;
+		turns->list[i].busy = ZKL_TURNS_WAITING;
+	}
+	turns->deadline = turns->tick = ZKL_CALENDAR_NONE;
+}

@@ -1,0 +1,113 @@
+/*-------------------------------------------------------------------------
+ *
+ * fuzz_jobs.c
+ *	  libFuzzer target: schedules with their calendar, and job records.
+ *
+ * The input is tried as a job record. Its first 10 bytes then choose an instant and a clock change,
+ * and the rest is tried as a schedule.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "backend/job/status.h"
+
+#define HEAD	10
+
+#define MUST(condition) \
+	do { \
+		if (!(condition)) \
+		{ \
+			fprintf(stderr, "%s:%d: not true: %s\n", __FILE__, __LINE__, #condition); \
+			abort(); \
+		} \
+	} while (0)
+
+typedef struct Zone
+{
+	int64_t		change;
+	int64_t		shift;
+} Zone;
+
+extern int	LLVMFuzzerTestOneInput(const uint8_t *bytes, size_t size);
+
+static int64_t
+offset_at(int64_t instant, void *arg, int64_t *until)
+{
+	const Zone *zone = arg;
+
+	*until = instant < zone->change ? zone->change : ZKL_CALENDAR_NEVER;
+	return instant < zone->change ? 0 : zone->shift;
+}
+
+static void
+try_schedule(const uint8_t *head, const char *text)
+{
+	ZklCalendar calendar = {.first_at = ZKL_CALENDAR_BEGIN, .offset_at = offset_at};
+	char		normal[ZKL_SCHEDULE_MAX + 1];
+	ZklPattern	again;
+	ZklPatternFault fault;
+	uint64_t	random;
+	int64_t		instant;
+	int64_t		next;
+	Zone		zone;
+
+	if (!zkl_pattern_parse(text, &calendar.pattern, &fault))
+	{
+		MUST(fault.reason != NULL);
+		return;
+	}
+	MUST(calendar.pattern.is_cron || zkl_period_is_valid(calendar.pattern.every));
+	zkl_pattern_normalize(text, normal);
+	MUST(zkl_pattern_parse(normal, &again, &fault) && zkl_pattern_equal(&again, &calendar.pattern));
+
+	memcpy(&random, head, sizeof(random));
+	instant = ZKL_CALENDAR_BEGIN + (int64_t) (random % (uint64_t) (ZKL_CALENDAR_END - ZKL_CALENDAR_BEGIN));
+	zone.change = instant + (head[8] - 128) * ZKL_CALENDAR_DAY / 96;
+	zone.shift = (head[9] % 193 - 96) * ZKL_CALENDAR_DAY / 96;
+	calendar.zone = &zone;
+	next = zkl_calendar_next(&calendar, instant);
+	MUST(next > instant);
+	if (next == ZKL_CALENDAR_NEVER)
+		return;
+	MUST(zkl_calendar_has_tick(&calendar, next) && zkl_calendar_latest(&calendar, next) == next);
+	MUST(zkl_calendar_latest(&calendar, next - 1) <= instant);
+}
+
+static void
+try_record(const char *bytes, size_t size)
+{
+	ZklTurnCall call = {.closes_at = ZKL_CALENDAR_NEVER};
+	char		first[ZKL_RECORD_SIZE];
+	char		second[ZKL_RECORD_SIZE];
+	ZklRecord	record;
+
+	if (!zkl_record_read(bytes, size, &record))
+		return;
+	zkl_status_abandon(&record, 0);
+	if (!zkl_turns_yield(&record.turns, &call))
+		zkl_status_start(&record, &call, "a", 1);
+	MUST(zkl_record_write(&record, first) < ZKL_RECORD_SIZE);
+	MUST(zkl_record_read(first, strlen(first), &record));
+	(void) zkl_record_write(&record, second);
+	MUST(strcmp(first, second) == 0);
+}
+
+int
+LLVMFuzzerTestOneInput(const uint8_t *bytes, size_t size)
+{
+	char	   *text;
+
+	try_record((const char *) bytes, size);
+	if (size < HEAD)
+		return 0;
+	text = strndup((const char *) bytes + HEAD, size - HEAD);
+	MUST(text != NULL);
+	try_schedule(bytes, text);
+	free(text);
+	return 0;
+}

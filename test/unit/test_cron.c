@@ -1,0 +1,90 @@
+/*-------------------------------------------------------------------------
+ *
+ * test_cron.c
+ *	  The parser of schedules.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "backend/job/cron.h"
+#include "check.h"
+
+#define lengthof(array)	(sizeof(array) / sizeof((array)[0]))
+
+static bool
+are_equal(const char *a, const char *b)
+{
+	ZklPattern	of_a;
+	ZklPattern	of_b;
+	ZklPatternFault fault;
+
+	return zkl_pattern_parse(a, &of_a, &fault) && zkl_pattern_parse(b, &of_b, &fault) && zkl_pattern_equal(&of_a, &of_b);
+}
+
+static void
+test_spellings(void)
+{
+	static const char *const same[][2] = {
+		{"5-59/15 0 * * *", "5,20,35,50 0 * * *"}, {"\t05  08 * * *\n", "5 8 * * *"},
+		{"0 0 * JAN,Mar-may *", "0 0 * 1,3,4,5 *"}, {"0 0 * */5 *", "0 0 * 1,6,11 *"},
+		{"0 0 * * sat-sun", "0 0 * * 0,6"}, {"0 0 * * 5-0", "0 0 * * 5-7"}, {"0 0 * * sun-sun", "0 0 * * 7"},
+		{"0 0 * * */7", "0 0 * * 0"}, {"0 0 * * mon-sun/2", "0 0 * * 0,1,3,5"}, {"0 0 * * 7#2", "0 0 * * SUN#2"},
+		{"@yearly", "0 0 1 1 *"}, {"@annually", "@yearly"}, {"@monthly", "0 0 1 * *"}, {"@weekly", "0 0 * * 0"},
+		{"@daily", "0 0 * * *"}, {" @Midnight ", "@daily"}, {"@hourly", "0 * * * *"},
+		{"1 hour", "3600 Seconds"}, {"2 weeks", "14 day"}, {"1 month", "01 months"}
+	};
+	static const char *const different[][2] = {
+		{"0 * * * *", "0 0-23 * * *"}, {"0 0 1 * *", "0 0 1 * 0-6"}, {"0 0 $ * *", "0 0 31 * *"},
+		{"0 0 * * mon#1", "0 0 * * mon"}, {"1 day", "24 hours"}, {"1 hour", "@hourly"}
+	};
+
+	for (size_t i = 0; i < lengthof(same); i++)
+		CHECK(are_equal(same[i][0], same[i][1]), "spelling %zu equals its plain form", i);
+	for (size_t i = 0; i < lengthof(different); i++)
+		CHECK(are_equal(different[i][0], different[i][0]) && are_equal(different[i][1], different[i][1]) &&
+			  !are_equal(different[i][0], different[i][1]), "pair %zu differs", i);
+}
+
+static void
+test_faults(void)
+{
+	/* The second string is the field that the error names. */
+	static const char *const cases[][2] = {
+		{"60 * * * *", "minute"}, {"-1 * * * *", "minute"}, {"+1 * * * *", "minute"}, {"5/15 * * * *", "minute"},
+		{"*/0 * * * *", "minute"}, {"*/ * * * *", "minute"}, {"*/60 * * * *", "minute"}, {"*/2/2 * * * *", "minute"},
+		{"1- * * * *", "minute"}, {"1-2-3 * * * *", "minute"}, {",1 * * * *", "minute"}, {"1,,2 * * * *", "minute"},
+		{"** * * * *", "minute"}, {"*-5 * * * *", "minute"}, {"18446744073709551617 * * * *", "minute"},
+		{"0 24 * * *", "hour"}, {"0 22-2 * * *", "hour"}, {"0 mon * * *", "hour"}, {"0 1#1 * * *", "hour"},
+		{"0 0 0 * *", "day of month"}, {"0 0 L * *", "day of month"}, {"0 0 ? * 1", "day of month"},
+		{"0 0 $,1 * *", "day of month"}, {"0 0 1,$ * *", "day of month"}, {"0 0 1-$ * *", "day of month"},
+		{"0 0 * 0 *", "month"}, {"0 0 * january *", "month"}, {"0 0 * ja *", "month"}, {"0 0 * nov-feb *", "month"},
+		{"0 0 * * 8", "day of week"}, {"0 0 * * */8", "day of week"}, {"0 0 * * fri-mon", "day of week"},
+		{"0 0 * * 7-1", "day of week"}, {"0 0 * * mon#6", "day of week"}, {"0 0 * * mon#", "day of week"},
+		{"0 0 * * 1-2#1", "day of week"}, {"0 0 */1 * mon#1", "day of week"}, {"0 0 $ * mon#1", "day of week"},
+		{"0 0 * * \xc3\xa4", "day of week"},
+		{"", ""}, {" ", ""}, {"* * * *", ""}, {"* * * * * *", ""}, {"@", ""}, {"@daily 1", ""}, {"@reboot", ""},
+		{"0 days", ""}, {"-1 day", ""}, {"1 year", ""}, {"1 dayss", ""}, {"1day", ""}, {"999999999 weeks", ""},
+		{"99999999999999999999 hours", ""}
+	};
+	char		longest[ZKL_SCHEDULE_MAX + 2];
+	ZklPattern	pattern;
+	ZklPatternFault fault;
+
+	for (size_t i = 0; i < lengthof(cases); i++)
+		CHECK(!zkl_pattern_parse(cases[i][0], &pattern, &fault) && fault.reason != NULL &&
+			  strcmp(fault.field != NULL ? fault.field : "", cases[i][1]) == 0, "fault %zu is found in its field", i);
+
+	snprintf(longest, sizeof(longest), "%0*d * * * *", ZKL_SCHEDULE_MAX - 8, 1);
+	CHECK(are_equal(longest, "1 * * * *"), "128 bytes are accepted");
+	snprintf(longest, sizeof(longest), "%0*d * * * *", ZKL_SCHEDULE_MAX - 7, 1);
+	CHECK(!zkl_pattern_parse(longest, &pattern, &fault), "129 are not");
+}
+
+int
+main(void)
+{
+	test_spellings();
+	test_faults();
+	return check_done();
+}

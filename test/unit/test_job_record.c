@@ -1,0 +1,176 @@
+/*-------------------------------------------------------------------------
+ *
+ * test_job_record.c
+ *	  The stored form of a job record, and how attempts change it.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "backend/job/status.h"
+#include "check.h"
+
+#define MINUTE	(60 * ZKL_CALENDAR_SECOND)
+#define HOUR	(60 * MINUTE)
+#define NONE	ZKL_CALENDAR_NONE
+
+static bool
+read_text(const char *text, ZklRecord *record)
+{
+	return zkl_record_read(text, strlen(text), record);
+}
+
+/* Returns the text after a read and a write, or "invalid". */
+static const char *
+rewritten(const char *text)
+{
+	static char buf[ZKL_RECORD_SIZE];
+	ZklRecord	record;
+
+	if (!read_text(text, &record))
+		return "invalid";
+	(void) zkl_record_write(&record, buf);
+	return buf;
+}
+
+static void
+test_format(void)
+{
+	static const char released[] =
+		"{\"mode\":\"target\",\"schedule\":\"0 2 * * mon-fri\",\"zone\":\"Europe/Berlin\",\"max_delay\":3,\"timeout\":4,"
+		"\"first_at\":946684800000005,\"skipped\":946684800000006,\"paused\":true,\"last\":946684800000007,\"token\":8,"
+		"\"tick\":946684800000009,\"caller\":\"a\",\"started\":946684800000010,\"open\":true,\"took\":11,\"failures\":12,"
+		"\"failed\":13,\"error_at\":946684800000014,\"turns\":\"e70c2de52e40c292c4\",\"until\":946684800000015,"
+		"\"busy\":946684800000016,\"error\":\"a: \\\"x\\\"\"}";
+	static const char *const invalid[] = {
+		"", "x", "[]", "{}", "{\"mode\":\"later\"}", "{\"mode\":1}", "{\"mode\":\"retry\"} x", "{\"mode\":\"retry\",\"mode\":\"retry\"}",
+		"{\"mode\":\"retry\",\"token\":-1}", "{\"mode\":\"retry\",\"token\":1.5}", "{\"mode\":\"retry\",\"token\":9223372036854775808}",
+		"{\"mode\":\"retry\",\"last\":9000000000000000000}", "{\"mode\":\"retry\",\"open\":true}", "{\"mode\":\"retry\",\"paused\":true}",
+		"{\"mode\":\"retry\",\"schedule\":\"@daily\"}", "{\"mode\":\"retry\",\"schedule\":\"x\",\"zone\":\"UTC\"}",
+		"{\"mode\":\"retry\",\"turns\":\"0000000\"}", "{\"mode\":\"retry\",\"turns\":\"000000003\"}", "{\"mode\":\"retry\",\"caller\":\"\xff\"}"
+	};
+	ZklRecord	r;
+
+	CHECK(read_text(released, &r) && r.mode == ZKL_JOB_TARGET && r.max_delay == 3 && r.timeout == 4 && r.first_at == 5 &&
+		  r.skipped_to == 6 && r.paused && r.last_tick == 7 && r.token == 8 && r.tick == 9 && r.started_at == 10 &&
+		  r.unreported && r.duration == 11 && r.failures == 12 && r.error_token == 13 && r.error_at == 14 &&
+		  r.turns.deadline == 15 && r.turns.tick == 16 && strcmp(r.error, "a: \"x\"") == 0, "the keys of version 1.2 are read");
+	CHECK(r.turns.n == 2 && r.turns.list[0].caller == zkl_turns_caller("b") && r.turns.list[0].busy == ZKL_TURNS_WAITING &&
+		  !r.turns.list[0].tried && r.turns.list[1].caller == zkl_turns_caller("a") && r.turns.list[1].tried, "and so are its callers");
+	CHECK_STR(rewritten(released), released, "they are written in the same form");
+	CHECK_STR(rewritten(" { \"a_key_of_a_later_release\": [1, {}], \"mode\" : \"retry\" , \"b\":\"}\" } "),
+			  "{\"mode\":\"retry\",\"a_key_of_a_later_release\": [1, {}],\"b\":\"}\"}", "unknown keys are kept");
+	CHECK_STR(rewritten("{\"mode\":\"retry\",\"error\":\"\\u001b[0m\\n\\u00e4\\u202e\\ud800\\/\\u0000.\"}"),
+			  "{\"mode\":\"retry\",\"error\":\" [0m \xc3\xa4 ?/ .\"}", "control characters become spaces");
+	for (size_t i = 0; i < sizeof(invalid) / sizeof(*invalid); i++)
+		CHECK(!read_text(invalid[i], &r), "invalid record %zu is refused", i);
+}
+
+static void
+test_longest(void)
+{
+	const int64_t far = ZKL_CALENDAR_BEGIN;
+	ZklRecord	record = {
+		.mode = ZKL_JOB_NO_RETRY, .max_delay = INT64_MAX, .timeout = INT64_MAX, .first_at = far, .skipped_to = far,
+		.paused = true, .last_tick = far, .token = INT64_MAX, .tick = far, .started_at = far, .unreported = true,
+		.duration = INT64_MAX, .failures = INT64_MAX, .error_token = INT64_MAX, .error_at = far,
+		.turns = {.n = ZKL_TURNS_CALLERS, .deadline = far, .tick = far}
+	};
+	char		text[ZKL_RECORD_SIZE];
+	size_t		len;
+
+	snprintf(record.schedule, sizeof(record.schedule), "%0*d * * * *", ZKL_SCHEDULE_MAX - 8, 0);
+	snprintf(record.unknown, sizeof(record.unknown), ",\"x\":\"%0*d\"", ZKL_RECORD_UNKNOWN - 7, 0);
+	memset(record.zone, 'z', sizeof(record.zone) - 1);
+	memset(record.caller, '"', sizeof(record.caller) - 1);
+	for (size_t i = 0; i + 3 < sizeof(record.error); i += 3)
+		snprintf(record.error + i, 4, "\xe2\x82\xac");
+	len = zkl_record_write(&record, text);
+	CHECK(len < ZKL_RECORD_SIZE && len == strlen(text) && read_text(text, &record), "the longest record fits");
+	CHECK(strlen(record.error) >= 24 && strlen(record.error) % 3 == 0, "its error is cut between characters, to %zu bytes", strlen(record.error));
+	CHECK_STR(rewritten(text), text, "and is not cut again");
+}
+
+static int64_t
+utc(int64_t instant, void *zone, int64_t *until)
+{
+	(void) instant;
+	(void) zone;
+	*until = ZKL_CALENDAR_NEVER;
+	return 0;
+}
+
+static const ZklCalendar hourly = {.pattern.every.elapsed = HOUR, .max_delay = 99 * HOUR, .offset_at = utc};
+
+static void
+start(ZklRecord *record, int64_t token, int64_t tick)
+{
+	ZklTurnCall call = {.caller = 1, .tick = tick, .now = tick};
+
+	zkl_status_abandon(record, tick);
+	zkl_status_start(record, &call, "a", token);
+}
+
+/* Twice, as after a lost reply. */
+static void
+report(ZklRecord *record, int64_t token, const char *error)
+{
+	ZklReport	end = {error != NULL ? ZKL_ENDING_FAILED : ZKL_ENDING_DONE, error == NULL, token, 1, 0, error};
+
+	zkl_status_report(record, &end);
+	zkl_status_report(record, &end);
+}
+
+static void
+test_states(void)
+{
+	ZklRecord	record;
+
+	(void) read_text("{\"mode\":\"retry\",\"schedule\":\"1 hour\",\"zone\":\"UTC\"}", &record);
+	CHECK_STR(zkl_status_state(&record, &hourly, 10 * MINUTE - 1), "idle", "a tick may wait for ten minutes");
+	CHECK_STR(zkl_status_state(&record, &hourly, 10 * MINUTE), "overdue", "a job that has never run becomes overdue");
+	start(&record, 1, 0);
+	CHECK_STR(zkl_status_state(&record, &hourly, 69 * MINUTE), "running", "the running tick is not overdue");
+	CHECK_STR(zkl_status_state(&record, &hourly, 70 * MINUTE), "overdue", "but the next one is");
+	CHECK_INT(zkl_status_next_tick(&record, &hourly, 0), HOUR, "the running tick is not the next one");
+
+	start(&record, 2, 0);
+	CHECK(record.failures == 1 && strstr(record.error, "without a report") != NULL, "the successor counts an unreported attempt");
+	report(&record, 1, "late");
+	CHECK(record.failures == 1 && record.unreported && strcmp(record.error, "late") == 0, "a late report only replaces the text");
+	CHECK_STR(zkl_status_state(&record, &hourly, 0), "failing", "a retry does not end the failure");
+	report(&record, 2, "second");
+	report(&record, 1, "late");
+	CHECK(record.failures == 2 && strcmp(record.error, "second") == 0, "an older report does not replace a newer error");
+	record.paused = true;
+	CHECK_STR(zkl_status_state(&record, &hourly, 0), "paused", "a pause hides the failure");
+	record.paused = false;
+
+	zkl_status_correct(&record, NONE);
+	CHECK_INT(record.failures, 2, "progress without the tick changes nothing");
+	zkl_status_correct(&record, 0);
+	CHECK_STR(zkl_status_state(&record, &hourly, 0), "idle", "a failed tick can prove done");
+	start(&record, 3, HOUR);
+	zkl_status_correct(&record, HOUR);
+	report(&record, 3, "after the commit");
+	CHECK(record.failures == 0 && record.last_tick == HOUR, "also before its failure is reported");
+
+	record.mode = ZKL_JOB_NO_RETRY;
+	start(&record, 4, 2 * HOUR);
+	zkl_status_correct(&record, 2 * HOUR);
+	report(&record, 4, "lost");
+	zkl_status_correct(&record, 2 * HOUR);
+	CHECK_INT(record.failures, 1, "without retry, the progress proves no success");
+	start(&record, 5, 3 * HOUR);
+	report(&record, 5, NULL);
+	CHECK(record.failures == 0 && record.last_tick == 3 * HOUR && strcmp(record.error, "lost") == 0, "a success keeps the last error");
+}
+
+int
+main(void)
+{
+	test_format();
+	test_longest();
+	test_states();
+	return check_done();
+}
