@@ -319,6 +319,118 @@ COMMENT ON PROCEDURE zk_job_run(text, text, interval, timestamp, text, regclass,
 'run the command for each open tick of a schedule, on one server at a time; the outcome is done, not due, busy, too late or standby';
 
 --
+-- Jobs with a stored schedule. The coordinator keeps it, so no change is transactional.
+--
+
+CREATE FUNCTION zk_job_schedule(name text, schedule text, time_zone text DEFAULT 'UTC', mode text DEFAULT 'retry',
+	max_delay interval DEFAULT NULL, timeout interval DEFAULT NULL, first_at timestamptz DEFAULT NULL)
+RETURNS timestamptz
+AS 'MODULE_PATHNAME', 'zkl_job_schedule'
+LANGUAGE C VOLATILE PARALLEL UNSAFE COST 10000;
+
+COMMENT ON FUNCTION zk_job_schedule(text, text, text, text, interval, interval, timestamptz) IS
+'store or change the schedule of a job for all servers; returns its next tick';
+
+CREATE FUNCTION zk_job_unschedule(name text)
+RETURNS boolean
+AS 'MODULE_PATHNAME', 'zkl_job_unschedule'
+LANGUAGE C VOLATILE PARALLEL UNSAFE COST 10000;
+
+COMMENT ON FUNCTION zk_job_unschedule(text) IS
+'remove a job from zk_jobs, but keep its progress; returns false if it had no schedule';
+
+CREATE FUNCTION zk_job_pause(name text)
+RETURNS boolean
+AS 'MODULE_PATHNAME', 'zkl_job_pause'
+LANGUAGE C VOLATILE PARALLEL UNSAFE COST 10000;
+
+COMMENT ON FUNCTION zk_job_pause(text) IS
+'keep further ticks of a job from starting; returns false if it was paused already';
+
+CREATE FUNCTION zk_job_resume(name text)
+RETURNS boolean
+AS 'MODULE_PATHNAME', 'zkl_job_resume'
+LANGUAGE C VOLATILE PARALLEL UNSAFE COST 10000;
+
+COMMENT ON FUNCTION zk_job_resume(text) IS
+'end the pause of a job; returns false if it was not paused';
+
+CREATE FUNCTION zk_job_skip(name text, up_to timestamptz)
+RETURNS timestamptz
+AS 'MODULE_PATHNAME', 'zkl_job_skip'
+LANGUAGE C VOLATILE PARALLEL UNSAFE COST 10000;
+
+COMMENT ON FUNCTION zk_job_skip(text, timestamptz) IS
+'give up the ticks of a job at or before a time; returns its next tick';
+
+CREATE PROCEDURE zk_job_run_due(name text, command text, target regclass DEFAULT NULL,
+	INOUT outcome text DEFAULT NULL, INOUT tick timestamptz DEFAULT NULL)
+AS 'MODULE_PATHNAME', 'zkl_job_run_due'
+LANGUAGE C;
+
+COMMENT ON PROCEDURE zk_job_run_due(text, text, regclass, text, timestamptz) IS
+'like zk_job_run, but with the stored schedule; the outcome is done, not due, busy, too late, paused or standby';
+
+CREATE FUNCTION zk_job_begin(name text, caller text DEFAULT NULL, OUT outcome text, OUT tick timestamptz, OUT token bigint)
+RETURNS record
+AS 'MODULE_PATHNAME', 'zkl_job_begin'
+LANGUAGE C VOLATILE PARALLEL UNSAFE COST 10000;
+
+COMMENT ON FUNCTION zk_job_begin(text, text) IS
+'begin an open tick of a job for a client program; with the outcome started, the backend holds the lock and the tick';
+
+CREATE FUNCTION zk_job_end(name text, error text DEFAULT NULL)
+RETURNS void
+AS 'MODULE_PATHNAME', 'zkl_job_end'
+LANGUAGE C VOLATILE PARALLEL UNSAFE COST 10000;
+
+COMMENT ON FUNCTION zk_job_end(text, text) IS
+'record the tick of zk_job_begin as done, or the attempt as failed, and release the lock';
+
+CREATE FUNCTION zk_schedule_ticks(schedule text, time_zone text, after timestamptz, count integer)
+RETURNS SETOF timestamptz
+AS 'MODULE_PATHNAME', 'zkl_schedule_ticks'
+LANGUAGE C STABLE PARALLEL SAFE ROWS 10;
+
+COMMENT ON FUNCTION zk_schedule_ticks(text, text, timestamptz, integer) IS
+'the first ticks of a schedule after a time';
+
+CREATE FUNCTION zk_jobs(
+	OUT name text, OUT state text, OUT last_tick timestamptz, OUT next_tick timestamptz,
+	OUT running_tick timestamptz, OUT last_caller text, OUT last_started_at timestamptz, OUT last_duration interval,
+	OUT failures integer, OUT last_error text, OUT last_error_at timestamptz, OUT schedule text,
+	OUT time_zone text, OUT mode text, OUT max_delay interval, OUT timeout interval,
+	OUT first_at timestamptz, OUT skipped_to timestamptz)
+RETURNS SETOF record
+AS 'MODULE_PATHNAME', 'zkl_jobs_view'
+LANGUAGE C VOLATILE PARALLEL RESTRICTED COST 10000 ROWS 100;
+
+COMMENT ON FUNCTION zk_jobs() IS
+'jobs of all servers; see the view of the same name';
+
+CREATE VIEW zk_jobs AS SELECT * FROM @extschema@.zk_jobs();
+
+COMMENT ON VIEW zk_jobs IS 'jobs of all servers, with their schedule, state and latest attempt; read from the coordinator';
+COMMENT ON COLUMN zk_jobs.name IS 'name of the job and of its lock';
+COMMENT ON COLUMN zk_jobs.state IS 'paused, failing, overdue, running or idle; NULL without a stored schedule';
+COMMENT ON COLUMN zk_jobs.last_tick IS 'latest finished tick, as of the last call that ran or checked the job';
+COMMENT ON COLUMN zk_jobs.next_tick IS 'tick that starts next; it is in the past if it is open';
+COMMENT ON COLUMN zk_jobs.running_tick IS 'tick of the attempt that holds the lock';
+COMMENT ON COLUMN zk_jobs.last_caller IS 'server or client of the latest attempt';
+COMMENT ON COLUMN zk_jobs.last_started_at IS 'start of the latest attempt';
+COMMENT ON COLUMN zk_jobs.last_duration IS 'duration of the latest attempt; NULL until it reports its end';
+COMMENT ON COLUMN zk_jobs.failures IS 'failed attempts since the last success or skip';
+COMMENT ON COLUMN zk_jobs.last_error IS 'caller, SQLSTATE and message of the latest failure; a success does not clear it';
+COMMENT ON COLUMN zk_jobs.last_error_at IS 'time of that failure';
+COMMENT ON COLUMN zk_jobs.schedule IS 'cron expression, macro or interval';
+COMMENT ON COLUMN zk_jobs.time_zone IS 'time zone of the schedule';
+COMMENT ON COLUMN zk_jobs.mode IS 'target, retry or no retry';
+COMMENT ON COLUMN zk_jobs.max_delay IS 'how long a tick stays open; NULL if it does so until the next one';
+COMMENT ON COLUMN zk_jobs.timeout IS 'time limit of one attempt';
+COMMENT ON COLUMN zk_jobs.first_at IS 'time before which the schedule has no tick';
+COMMENT ON COLUMN zk_jobs.skipped_to IS 'time up to which ticks are given up';
+
+--
 -- Seeing and operating.
 --
 
@@ -648,3 +760,6 @@ GRANT SELECT ON zk_fence TO pg_database_owner;
 GRANT SELECT ON zk_fence_remote TO pg_monitor;
 
 GRANT EXECUTE ON FUNCTION zk_cluster_locks(text, integer), zk_cluster_jobs(text, integer) TO pg_monitor;
+
+GRANT SELECT ON zk_jobs TO pg_monitor;
+GRANT EXECUTE ON FUNCTION zk_jobs(), zk_schedule_ticks(text, text, timestamptz, integer) TO pg_monitor;

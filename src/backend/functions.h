@@ -44,7 +44,8 @@
 	do(zkl_semaphore_wait) \
 	do(zkl_semaphore_release) \
 	do(zkl_tick_claim) \
-	do(zkl_tick_done)
+	do(zkl_tick_done) \
+	do(zkl_job_end)
 
 #define ZKL_DECLARE_FUNCTION(f) \
 	extern PGDLLEXPORT Datum f(PG_FUNCTION_ARGS);

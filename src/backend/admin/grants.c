@@ -31,6 +31,7 @@
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/regproc.h"
+#include "utils/rel.h"
 #include "utils/syscache.h"
 
 #include "backend/functions.h"
@@ -47,7 +48,11 @@ enum
 
 	/* "job" includes "transaction", and "operate" includes "monitor". */
 	LEVELS_LOCKING = LEVEL_TRANSACTION | LEVEL_JOB,
-	LEVELS_OBSERVING = LEVEL_MONITOR | LEVEL_OPERATE
+	LEVELS_OBSERVING = LEVEL_MONITOR | LEVEL_OPERATE,
+	LEVELS_ALL = LEVELS_LOCKING | LEVEL_FENCE | LEVELS_OBSERVING,
+
+	/* Not a level: the catalog of version 1.1 lacks the object. */
+	SINCE_1_2 = 1 << 5
 };
 
 static const struct
@@ -95,6 +100,11 @@ static const Privilege privileges[] = {
 	{"zk_tick_last", ACL_EXECUTE, LEVEL_JOB},
 	{"zk_job_run", ACL_EXECUTE, LEVEL_JOB},
 	{"zk_fence_present", ACL_EXECUTE, LEVEL_JOB},
+	{"zk_job_run_due", ACL_EXECUTE, LEVEL_JOB | SINCE_1_2},
+	{"zk_job_begin", ACL_EXECUTE, LEVEL_JOB | SINCE_1_2},
+	{"zk_job_end", ACL_EXECUTE, LEVEL_JOB | SINCE_1_2},
+
+	{"zk_schedule_ticks", ACL_EXECUTE, LEVELS_ALL | SINCE_1_2},
 
 	{"zk_fence_check", ACL_EXECUTE, LEVEL_FENCE},
 	{"zk_fence_guard", ACL_EXECUTE, LEVEL_FENCE},
@@ -116,13 +126,20 @@ static const Privilege privileges[] = {
 	{"zk_waits", ACL_EXECUTE, LEVELS_OBSERVING},
 	{"zk_cluster_locks", ACL_EXECUTE, LEVELS_OBSERVING},
 	{"zk_cluster_jobs", ACL_EXECUTE, LEVELS_OBSERVING},
+	{"zk_jobs", ACL_SELECT, LEVELS_OBSERVING | SINCE_1_2},
+	{"zk_jobs", ACL_EXECUTE, LEVELS_OBSERVING | SINCE_1_2},
 
 	{"zk_fence", ACL_SELECT, LEVEL_OPERATE},
 	{"zk_lock_break", ACL_EXECUTE, LEVEL_OPERATE},
 	{"zk_tick_reset", ACL_EXECUTE, LEVEL_OPERATE},
 	{"zk_fence_reset", ACL_EXECUTE, LEVEL_OPERATE},
 	{"zk_fence_once_reset", ACL_EXECUTE, LEVEL_OPERATE},
-	{"zk_stats_reset", ACL_EXECUTE, LEVEL_OPERATE}
+	{"zk_stats_reset", ACL_EXECUTE, LEVEL_OPERATE},
+	{"zk_job_schedule", ACL_EXECUTE, LEVEL_OPERATE | SINCE_1_2},
+	{"zk_job_unschedule", ACL_EXECUTE, LEVEL_OPERATE | SINCE_1_2},
+	{"zk_job_pause", ACL_EXECUTE, LEVEL_OPERATE | SINCE_1_2},
+	{"zk_job_resume", ACL_EXECUTE, LEVEL_OPERATE | SINCE_1_2},
+	{"zk_job_skip", ACL_EXECUTE, LEVEL_OPERATE | SINCE_1_2}
 };
 
 /* One call of zk_grant or zk_revoke. */
@@ -134,10 +151,31 @@ typedef struct Request
 	int			family;
 	Oid			extension;
 	Oid			schema;
+	int			absent;			/* SINCE_1_2 before the update, else 0 */
 } Request;
 
 ZKL_SQL_FUNCTION(zkl_grant);
 ZKL_SQL_FUNCTION(zkl_revoke);
+
+static bool
+has_version(Oid extension, const char *version)
+{
+	Relation	catalog = table_open(ExtensionRelationId, AccessShareLock);
+	ScanKeyData key;
+	SysScanDesc scan;
+	HeapTuple	tuple;
+	bool		isnull;
+	bool		equal;
+
+	ScanKeyInit(&key, Anum_pg_extension_oid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(extension));
+	scan = systable_beginscan(catalog, ExtensionOidIndexId, true, NULL, 1, &key);
+	tuple = systable_getnext(scan);
+	equal = HeapTupleIsValid(tuple) &&
+		strcmp(TextDatumGetCString(heap_getattr(tuple, Anum_pg_extension_extversion, RelationGetDescr(catalog), &isnull)), version) == 0;
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	return equal;
+}
 
 /* Checks the caller and the arguments. */
 static Request
@@ -173,6 +211,7 @@ read_request(FunctionCallInfo fcinfo, bool grant)
 
 	/* Concurrent GRANTs on one object fail with "tuple concurrently updated". */
 	LockDatabaseObject(ExtensionRelationId, request.extension, 0, ShareUpdateExclusiveLock);
+	request.absent = has_version(request.extension, "1.1") ? SINCE_1_2 : 0;
 	return request;
 }
 
@@ -329,7 +368,7 @@ zkl_grant(PG_FUNCTION_ARGS)
 	Request		request = read_request(fcinfo, true);
 
 	for (int i = 0; i < lengthof(privileges); i++)
-		if (privileges[i].levels & request.level)
+		if ((privileges[i].levels & request.level) && !(privileges[i].levels & request.absent))
 			change_privilege(&request, &privileges[i]);
 
 	/* A needless entry would block DROP ROLE after zk_revoke. */
@@ -348,18 +387,22 @@ Datum
 zkl_revoke(PG_FUNCTION_ARGS)
 {
 	Request		request = read_request(fcinfo, false);
-	int			kept_levels = ~request.family;
+	int			kept_levels = LEVELS_ALL & ~request.family;
 	bool		has[lengthof(privileges)];
 	bool		any_left = false;
 
 	for (int i = 0; i < lengthof(privileges); i++)
 	{
+		if (privileges[i].levels & request.absent)
+			continue;
 		has[i] = role_has(&request, &privileges[i]);
 		if (!has[i])
 			kept_levels &= ~privileges[i].levels;
 	}
 	for (int i = 0; i < lengthof(privileges); i++)
 	{
+		if (privileges[i].levels & request.absent)
+			continue;
 		if ((privileges[i].levels & request.level) && !(privileges[i].levels & kept_levels))
 		{
 			change_privilege(&request, &privileges[i]);

@@ -53,7 +53,7 @@ raise_job_release(const ZklHold *hold)
 	ereport(ERROR,
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 			 errmsg("cannot release %s while its job runs", zkl_lock_label(hold->name)),
-			 errhint("zk_job_run releases that lock. Release other locks by name.")));
+			 errhint("The procedure that runs the job releases that lock. Release other locks by name.")));
 }
 
 void

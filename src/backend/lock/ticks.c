@@ -67,6 +67,7 @@ typedef struct Job
 {
 	char		name[ZKL_NAME_MAX + 1]; /* UTF-8 */
 	bool		operated;		/* an operator asks: he has a desk of his own */
+	bool		may_be_stale;	/* it is only read, with one request */
 	int64		version;		/* 0 = there is none */
 	int			total;			/* so many jobs have one */
 	int			len;
@@ -121,7 +122,7 @@ ask(const Job *job, ZklQuestion *question)
 static void
 read_job(Job *job)
 {
-	ZklQuestion question = {.kind = ZKL_QUESTION_READ_NOTE};
+	ZklQuestion question = {.kind = ZKL_QUESTION_READ_NOTE, .may_be_stale = job->may_be_stale};
 	ZklDesk    *answer = ask(job, &question);
 
 	if (answer->result != ZKL_ANSWER_OK)
@@ -610,9 +611,7 @@ zkl_tick_done(PG_FUNCTION_ARGS)
 				 errmsg("zk_tick_done cannot run in a transaction that has written"),
 				 errdetail("A rollback would undo the work but leave the tick marked as done."),
 				 errhint("COMMIT first, and call it in a statement that does not write.")));
-	if (claim.retry)
-		require_replication(&claim);
-	finish(&claim);
+	zkl_tick_complete_for_client(&claim);
 	forget_claims(name);
 	(void) zkl_release(name, zkl_find_backend_hold(name, ZKL_MODE_EXCLUSIVE));
 	PG_RETURN_BOOL(true);
@@ -712,11 +711,12 @@ zkl_tick_reset(PG_FUNCTION_ARGS)
  */
 
 void
-zkl_tick_progress(const char *name, TimestampTz *last, TimestampTz *unfinished)
+zkl_tick_progress(const char *name, bool may_be_stale, TimestampTz *last, TimestampTz *unfinished)
 {
 	Job		   *job = palloc0(sizeof(Job));
 
 	strlcpy(job->name, name, sizeof(job->name));
+	job->may_be_stale = may_be_stale;
 	read_job(job);
 	refuse_what_is_not_understood(job);
 	*last = job->ticks.has_over ? job->ticks.over - ZKL_EPOCHS_APART : DT_NOBEGIN;
@@ -748,4 +748,12 @@ zkl_tick_complete(const ZklTickClaim *claim)
 	require_replication(claim);
 	if (claim->retry)
 		finish(claim);
+}
+
+void
+zkl_tick_complete_for_client(const ZklTickClaim *claim)
+{
+	if (claim->retry)
+		require_replication(claim);
+	finish(claim);
 }

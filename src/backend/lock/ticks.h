@@ -16,8 +16,11 @@
 
 typedef struct Claim ZklTickClaim;
 
-/* Reads the latest tick that is over, and the unfinished one. DT_NOBEGIN means none. */
-extern void zkl_tick_progress(const char *name, TimestampTz *last, TimestampTz *unfinished);
+/*
+ * Reads the latest tick that is over, and the unfinished one. DT_NOBEGIN means none. For
+ * "may_be_stale", see ZKL_QUESTION_READ_NOTE.
+ */
+extern void zkl_tick_progress(const char *name, bool may_be_stale, TimestampTz *last, TimestampTz *unfinished);
 
 /*
  * Claims a tick under the lock that this backend holds with "token". An earlier unfinished tick
@@ -30,5 +33,8 @@ extern ZklTickClaim *zkl_tick_claim_as_holder(const char *name, int64 token, Tim
  * Raises 55000 if the synchronous standbys have not confirmed that commit.
  */
 extern void zkl_tick_complete(const ZklTickClaim *claim);
+
+/* The same as zk_tick_done does it. Without retry, it checks the claim, and not the standbys. */
+extern void zkl_tick_complete_for_client(const ZklTickClaim *claim);
 
 #endif							/* ZKL_BACKEND_TICKS_H */

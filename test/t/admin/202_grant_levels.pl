@@ -18,13 +18,16 @@ my %level = (
 	job => [
 		qw(zk_lock_acquire zk_lock_try_acquire zk_lock_wait zk_locks_acquire zk_locks_try_acquire zk_lock_release zk_lock_release_all
 		  zk_semaphore_acquire zk_semaphore_try_acquire zk_semaphore_wait zk_semaphore_release zk_tick_claim zk_tick_done zk_tick_last
-		  zk_job_run zk_fence_present)],
+		  zk_job_run zk_fence_present zk_job_run_due zk_job_begin zk_job_end)],
 	fence => [qw(zk_fence_check zk_fence_guard zk_fence_once zk_fence_once_last SELECT:zk_fence_remote INSERT:zk_fence_remote)],
 	monitor => [
 		qw(zk_locks zk_session zk_lock_stats zk_lock_stats_total zk_lock_queue zk_lock_chain zk_waits zk_cluster_locks zk_cluster_jobs
-		  SELECT:zk_locks SELECT:zk_session SELECT:zk_lock_stats SELECT:zk_lock_blockers SELECT:zk_fence_remote)],
-	operate => [qw(zk_lock_break zk_tick_reset zk_fence_reset zk_fence_once_reset zk_stats_reset SELECT:zk_fence)]);
+		  SELECT:zk_locks SELECT:zk_session SELECT:zk_lock_stats SELECT:zk_lock_blockers SELECT:zk_fence_remote zk_jobs SELECT:zk_jobs)],
+	operate => [
+		qw(zk_lock_break zk_tick_reset zk_fence_reset zk_fence_once_reset zk_stats_reset SELECT:zk_fence
+		  zk_job_schedule zk_job_unschedule zk_job_pause zk_job_resume zk_job_skip)]);
 my @none = qw(zk_grant zk_revoke zk_fence_remote);
+push @$_, 'zk_schedule_ticks' foreach values %level;
 push @{ $level{job} }, @{ $level{transaction} };
 push @{ $level{operate} }, @{ $level{monitor} };
 
@@ -146,10 +149,40 @@ is(attempt("SET ROLE admin; SELECT $schema.zk_lock_break('x'), count(*) FROM $sc
 command_like([ 'zklock-run', '-q', '-d', $node->connstr('restored') . ' user=batch', qw(-g 3s x -- printenv ZKLOCK_TOKEN) ],
 	qr/^\d+$/, 'job is enough for zklock-run');
 
+# Version 1.1 lacks some objects. The update adds them to each whole level, and to nothing else.
+my $new_object = qr/zk_job_(?!run$)|zk_jobs|zk_schedule_ticks/;
+sql($node, "CREATE DATABASE $_") foreach qw(updated restored_update);
+sql($node, qq{CREATE SCHEMA $schema; CREATE EXTENSION zklock SCHEMA $schema VERSION '1.1'}, 'updated');
+foreach my $level (sort keys %level)
+{
+	sql($node, qq{CREATE ROLE "old $level"; SELECT $schema.zk_grant('old $level', '$level')}, 'updated');
+	is(privileges_of("old $level", 'updated'), set(grep { !/$new_object/ } @{ $level{$level} }), "$level can be granted before the update");
+}
+sql($node, <<"END", 'updated');
+SELECT $schema.zk_grant('batch', 'fence'), $schema.zk_grant('batch', 'monitor'), $schema.zk_revoke('batch', 'monitor');
+SELECT $schema.zk_grant('admin', 'operate');
+REVOKE EXECUTE ON FUNCTION $schema.zk_waits FROM admin;
+ALTER DEFAULT PRIVILEGES GRANT ALL ON FUNCTIONS TO other;
+ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO other, PUBLIC;
+ALTER EXTENSION zklock UPDATE;
+ALTER DEFAULT PRIVILEGES REVOKE ALL ON FUNCTIONS FROM other;
+ALTER DEFAULT PRIVILEGES REVOKE ALL ON TABLES FROM other, PUBLIC;
+END
+is(privileges_of('batch', 'updated'), of_levels('fence'), 'a level can be revoked before the update');
+unlike(privileges_of('admin', 'updated'), $new_object, 'a part of a level gets nothing from the update');
+is(privileges_of('other', 'updated'), '', 'nor do default privileges');
+command_ok([ 'pg_dump', '-Fc', '-f', $dump, $node->connstr('updated') ], 'pg_dump after the update');
+command_ok([ 'pg_restore', '--exit-on-error', '-d', $node->connstr('restored_update'), $dump ], 'pg_restore');
+foreach my $database (qw(updated restored_update))
+{
+	is(privileges_of("old $_", $database), of_levels($_), "$database: $_ is whole") foreach sort keys %level;
+}
+
 # A target needs no preloading.
 $node->append_conf('postgresql.conf', "shared_preload_libraries = ''");
 $node->restart;
 is(attempt(q{SELECT zk_grant('other', 'fence'); SET ROLE other; SELECT zk_fence_once('r', '2020-01-01', 1)}), "\nt", 'fence works without preloading');
+is(attempt(q{SET ROLE other; SELECT count(*) FROM zk_schedule_ticks('@daily', 'UTC', now(), 2)}), 2, 'and so does zk_schedule_ticks');
 
 $node->stop;
 done_testing();

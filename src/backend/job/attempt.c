@@ -1,0 +1,482 @@
+/*-------------------------------------------------------------------------
+ *
+ * attempt.c
+ *	  The steps of one attempt at a tick, for the procedures and for zk_job_begin.
+ *
+ * Each decision reads the job record first and the progress second. A conditional write of the record
+ * therefore never stores progress that is older than the record's latest attempt.
+ *
+ * A successful attempt reports before it releases the lock, so zk_jobs never takes it for one that
+ * has died. A failed attempt releases first, because the coordinator may be the reason.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "executor/spi.h"
+#include "miscadmin.h"
+#include "storage/lwlock.h"
+#include "utils/builtins.h"
+#include "utils/timestamp.h"
+
+#include "backend/args.h"
+#include "backend/guard/guard.h"
+#include "backend/job/attempt.h"
+#include "backend/job/history.h"
+#include "backend/job/stored.h"
+#include "backend/job/target.h"
+#include "backend/messages.h"
+#include "common/encoding.h"
+#include "common/settings.h"
+#include "shared/shmem.h"
+
+void
+zkl_attempt_init(ZklAttempt *attempt, FunctionCallInfo fcinfo)
+{
+	char		lock[ZKL_NAME_MAX + 1];
+
+	memset(attempt, 0, sizeof(*attempt));
+	zkl_name_argument(fcinfo, lock);
+	zkl_store_init(&attempt->store, lock, ZKL_STORE_REQUIRED);
+	attempt->name = text_to_cstring(PG_GETARG_TEXT_PP(0));
+	attempt->horizon = DT_NOEND;
+	zkl_copy_utf8(attempt->caller, sizeof(attempt->caller), zkl_server_name);
+}
+
+void
+zkl_attempt_refuse_holder(const ZklAttempt *attempt, const char *hint)
+{
+	if (zkl_holds_find(attempt->store.name) != NULL)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("this backend already holds the lock of job \"%s\"", attempt->name),
+				 errhint("%s", hint)));
+}
+
+ZklHold *
+zkl_attempt_hold(const ZklAttempt *attempt)
+{
+	ZklHold    *hold = NULL;
+
+	while ((hold = zkl_holds_next(attempt->store.name, hold)) != NULL && hold->token != attempt->token)
+		continue;
+	return hold;
+}
+
+/* ------------------------------------------------------------------------
+ * Choosing a tick
+ * ------------------------------------------------------------------------
+ */
+
+static void
+read_progress(ZklAttempt *attempt, bool may_be_stale)
+{
+	ZklProgress *progress = &attempt->progress;
+	TimestampTz last = DT_NOBEGIN;
+	TimestampTz unfinished = DT_NOBEGIN;
+
+	if (OidIsValid(attempt->target))
+		(void) zkl_target_last_tick(attempt->target, attempt->name, &last);
+	else
+		zkl_tick_progress(attempt->store.name, may_be_stale, &last, &unfinished);
+	progress->has_last = last != DT_NOBEGIN;
+	progress->last = last;
+	progress->has_unfinished = unfinished != DT_NOBEGIN;
+	progress->unfinished = unfinished;
+}
+
+/* Plans the ticks after "skipped_to". */
+static void
+make_plan(ZklAttempt *attempt, TimestampTz skipped_to)
+{
+	attempt->progress.has_skip = skipped_to != DT_NOBEGIN;
+	attempt->progress.skipped_to = skipped_to;
+	attempt->planned_at = GetCurrentTimestamp();
+	attempt->plan = zkl_calendar_plan(&attempt->calendar, &attempt->progress, attempt->mode != ZKL_JOB_NO_RETRY,
+									  attempt->planned_at, attempt->horizon);
+}
+
+/* Returns true if the plan has a tick to run. Otherwise it sets the outcome. */
+static bool
+accept_plan(ZklAttempt *attempt)
+{
+	if (attempt->plan.verdict == ZKL_VERDICT_OFF_SCHEDULE)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("the last tick of job \"%s\" is not in this schedule", attempt->name),
+				 errdetail("The last tick is %s.", timestamptz_to_str(attempt->plan.tick)),
+				 errhint("To change a schedule, set first_at to its first new tick, %s. "
+						 "If the record was reset to another time, or the time zone data has changed, set it to a tick of the schedule with %s.",
+						 attempt->uses_stored ? "with zk_job_schedule" : "on all servers",
+						 OidIsValid(attempt->target) ? "zk_fence_once_reset in the target" : "zk_tick_reset")));
+	attempt->outcome = attempt->plan.verdict == ZKL_VERDICT_TOO_LATE ? "too late" : "not due";
+	return attempt->plan.verdict == ZKL_VERDICT_RUN;
+}
+
+/* Another mode would keep the progress elsewhere, or by other rules, and could repeat ticks. */
+static void
+check_mode(const ZklAttempt *attempt)
+{
+	ZklJobMode	stored = attempt->store.record.mode;
+
+	if (attempt->mode == stored && OidIsValid(attempt->target) == (stored == ZKL_JOB_TARGET))
+		return;
+	ereport(ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 errmsg("this call does not match the mode \"%s\" of job \"%s\"", zkl_job_modes[stored], attempt->name),
+			 errdetail("A call in another mode could repeat ticks."),
+			 attempt->is_client ? errhint("Run a job with a target with zk_job_run_due.") :
+			 stored == ZKL_JOB_TARGET ? errhint("Specify the argument \"target\".") :
+			 OidIsValid(attempt->target) ? errhint("Omit the argument \"target\", or change the mode with zk_job_schedule.") :
+			 errhint("Change the argument \"retry\", or call zk_job_run_due.")));
+}
+
+/* Plans a call of zk_job_run, whose own calendar must agree with the stored one. */
+static void
+plan_within_stored(ZklAttempt *attempt, const ZklCalendar *stored)
+{
+	const ZklRecord *record = &attempt->store.record;
+	ZklPlan		own;
+
+	make_plan(attempt, DT_NOBEGIN);
+	own = attempt->plan;
+	make_plan(attempt, Max(record->skipped_to, record->first_at != DT_NOBEGIN ? record->first_at - 1 : DT_NOBEGIN));
+	if (attempt->plan.verdict == ZKL_VERDICT_RUN)
+		own = attempt->plan;
+	if (own.verdict == ZKL_VERDICT_RUN && !zkl_calendar_has_tick(stored, own.tick))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("tick %s is not in the stored schedule of job \"%s\"", timestamptz_to_str(own.tick), attempt->name),
+				 errdetail("The stored schedule is \"%s\" in time zone \"%s\".", record->schedule, record->zone),
+				 errhint("Call zk_job_run_due, which uses the stored schedule and its first_at.")));
+}
+
+/*
+ * Continues after a read of the job record: reads the progress, corrects the record in memory and
+ * makes the plan. Returns true if a tick may run.
+ */
+static bool
+plan_with_record(ZklAttempt *attempt, bool may_be_stale)
+{
+	ZklStore   *store = &attempt->store;
+	ZklRecord  *record = &store->record;
+	bool		scheduled = zkl_record_is_scheduled(record);
+	ZklCalendar stored;
+
+	zkl_store_require_valid(store);
+	if (attempt->uses_stored)
+		zkl_store_require_schedule(store);
+	if (!scheduled)
+		record->mode = attempt->mode;
+	else
+		(void) zkl_stored_calendar(record, store->name, ERROR, &stored);
+	if (attempt->uses_stored)
+	{
+		attempt->calendar = stored;
+		attempt->mode = record->mode;
+	}
+	check_mode(attempt);
+
+	read_progress(attempt, may_be_stale);
+	zkl_status_correct(record, attempt->progress.last);
+	if (record->paused)
+	{
+		attempt->outcome = "paused";
+		return false;
+	}
+	if (scheduled && !attempt->uses_stored)
+		plan_within_stored(attempt, &stored);
+	else
+		make_plan(attempt, record->skipped_to);
+	return accept_plan(attempt);
+}
+
+static ZklTurnCall
+turn_call(const ZklAttempt *attempt, const ZklRecord *record)
+{
+	ZklTurnCall call = {.caller = zkl_turns_caller(attempt->caller), .tick = attempt->plan.tick, .now = attempt->planned_at};
+
+	call.strict = !zkl_record_is_scheduled(record);
+	call.closes_at = zkl_calendar_closes_at(&attempt->calendar, call.tick);
+	return call;
+}
+
+/* Returns false, and sets the outcome, if another caller comes first. */
+static bool
+has_turn(ZklAttempt *attempt)
+{
+	ZklRecord  *record = &attempt->store.record;
+	ZklTurnCall call = turn_call(attempt, record);
+
+	if (!zkl_turns_yield(&record->turns, &call))
+		return true;
+	attempt->outcome = "busy";
+	return false;
+}
+
+/*
+ * A caller yields without the lock, which it would keep from the waiting one. But only the lock
+ * tells whether an unreported attempt has ended.
+ */
+static bool
+may_try_lock(ZklAttempt *attempt, bool may_be_stale)
+{
+	return plan_with_record(attempt, may_be_stale) && (attempt->store.record.unreported || has_turn(attempt));
+}
+
+/* The remote transaction of a target has one snapshot. */
+static void
+end_remote_snapshot(const ZklAttempt *attempt)
+{
+	if (OidIsValid(attempt->target))
+		SPI_commit();
+}
+
+/*
+ * An answer from slightly old data is that of a slightly earlier call. So current data is read
+ * only to write the record, or to report that a schedule is missing.
+ */
+bool
+zkl_attempt_find_tick(ZklAttempt *attempt)
+{
+	ZklStore   *store = &attempt->store;
+	bool		found;
+
+	/* A call that has a calendar needs the job record only for an open tick. */
+	if (!attempt->uses_stored || attempt->planned_at != 0)
+	{
+		read_progress(attempt, true);
+		make_plan(attempt, attempt->uses_stored ? store->record.skipped_to : DT_NOBEGIN);
+		if ((!attempt->uses_stored || attempt->plan.verdict == ZKL_VERDICT_NOT_DUE) && !accept_plan(attempt))
+			return false;
+		end_remote_snapshot(attempt);
+	}
+
+	zkl_store_peek(store);
+	if (!store->exists && !attempt->uses_stored)
+		return true;
+	if (attempt->uses_stored && !zkl_record_is_scheduled(&store->record))
+		zkl_store_read(store);
+	found = may_try_lock(attempt, true);
+	if (!zkl_store_is_changed(store))
+		return found;
+	do
+	{
+		end_remote_snapshot(attempt);
+		zkl_store_read(store);
+		found = may_try_lock(attempt, false);
+	} while (!zkl_store_write(store));
+	return found;
+}
+
+/* A caller does not wait for its own attempt. */
+static void
+note_busy(const ZklAttempt *attempt, ZklRecord *record)
+{
+	ZklTurnCall call = turn_call(attempt, record);
+
+	if (call.strict)
+		record->mode = attempt->mode;
+	if (!record->unreported || strcmp(record->caller, attempt->caller) != 0)
+		zkl_turns_busy(&record->turns, &call);
+}
+
+void
+zkl_attempt_found_busy(ZklAttempt *attempt)
+{
+	ZklStore	store = attempt->store;
+
+	attempt->outcome = "busy";
+	note_busy(attempt, &store.record);
+	if (memcmp(&store.record.turns, &attempt->store.record.turns, sizeof(ZklTurns)) == 0)
+		return;
+	zkl_store_init(&store, attempt->store.name, ZKL_STORE_OPTIONAL);
+	do
+	{
+		zkl_store_read(&store);
+		note_busy(attempt, &store.record);
+	} while (!zkl_store_write(&store));
+}
+
+void
+zkl_attempt_log_outcome(const ZklAttempt *attempt)
+{
+	if (strcmp(attempt->outcome, "too late") == 0)
+		ereport(LOG,
+				(errmsg("zklock: job \"%s\": too late for tick %s", attempt->name,
+						timestamptz_to_str(zkl_calendar_latest(&attempt->calendar, Min(attempt->planned_at, attempt->horizon)))),
+				 errhidestmt(true), errhidecontext(true)));
+}
+
+/* ------------------------------------------------------------------------
+ * The attempt
+ * ------------------------------------------------------------------------
+ */
+
+bool
+zkl_attempt_start(ZklAttempt *attempt)
+{
+	ZklStore   *store = &attempt->store;
+	ZklRecord  *record = &store->record;
+	bool		starts;
+
+	attempt->started_at = zkl_now();
+	do
+	{
+		zkl_store_read(store);
+
+		/*
+		 * The limit also covers a target that hangs while the progress is
+		 * read.
+		 */
+		zkl_entry_limit_time(zkl_attempt_hold(attempt)->entryno, attempt->started_at, record->timeout);
+
+		/*
+		 * The last write may have succeeded, and been followed by another
+		 * one.
+		 */
+		if (attempt->started && record->token == attempt->token)
+			break;
+		attempt->started = false;
+		starts = plan_with_record(attempt, false);
+
+		/*
+		 * If the lock is certain now, no later holder has written what was
+		 * read.
+		 */
+		zkl_guard_check();
+		zkl_status_abandon(record, GetCurrentTimestamp());
+		if (starts && has_turn(attempt))
+		{
+			ZklTurnCall call = turn_call(attempt, record);
+
+			zkl_status_start(record, &call, attempt->caller, attempt->token);
+			attempt->started = true;
+			attempt->claim = NULL;
+		}
+	} while (!zkl_store_write(store));
+
+	if (attempt->started)
+		zkl_history_start(store->name, attempt->token, attempt->plan.tick, attempt->caller);
+	return attempt->started;
+}
+
+bool
+zkl_attempt_claim(ZklAttempt *attempt)
+{
+	attempt->claim = zkl_tick_claim_as_holder(attempt->store.name, attempt->token, attempt->plan.tick,
+											  attempt->mode == ZKL_JOB_RETRY);
+	if (attempt->claim == NULL)
+	{
+		zkl_attempt_end(attempt, ZKL_ENDING_VOID, NULL);
+		return false;
+	}
+	zkl_attempt_warn_of_gap(attempt);
+	return true;
+}
+
+void
+zkl_attempt_warn_of_gap(const ZklAttempt *attempt)
+{
+	const ZklPlan *plan = &attempt->plan;
+
+	if (plan->gives_up && attempt->progress.unfinished > attempt->progress.skipped_to)
+		ereport(WARNING,
+				(errmsg("job \"%s\" abandons its unfinished tick %s", attempt->name,
+						timestamptz_to_str(attempt->progress.unfinished))));
+	if (plan->skipped > 0)
+		ereport(WARNING,
+				(attempt->calendar.pattern.is_cron && plan->skipped == ZKL_CALENDAR_MAX_COUNT ?
+				 errmsg("job \"%s\" skips at least %d ticks before %s", attempt->name, ZKL_CALENDAR_MAX_COUNT,
+						timestamptz_to_str(plan->tick)) :
+				 errmsg_plural("job \"%s\" skips %lld tick before %s", "job \"%s\" skips %lld ticks before %s",
+							   plan->skipped, attempt->name, (long long) plan->skipped, timestamptz_to_str(plan->tick)),
+				 errhint("Set or raise max_delay to run missed ticks later.")));
+}
+
+void
+zkl_attempt_end(ZklAttempt *attempt, ZklEnding ending, const char *error)
+{
+	const ZklHold *hold = zkl_attempt_hold(attempt);
+	ZklReport	report = {.ending = ending, .token = attempt->token, .now = GetCurrentTimestamp()};
+	ZklStore	store;
+
+	if (hold != NULL)
+		zkl_entry_limit_time(hold->entryno, 0, 0);
+	report.duration = Max(zkl_now() - attempt->started_at, 1);
+	report.tick_is_over = ending == ZKL_ENDING_DONE || (attempt->mode == ZKL_JOB_NO_RETRY && attempt->claim != NULL);
+	if (error != NULL)
+		report.error = psprintf("%s: %s", attempt->caller, zkl_guess_utf8(error));
+	attempt->started = false;
+	zkl_history_end(attempt->store.name, attempt->token, ending, error);
+
+	zkl_store_init(&store, attempt->store.name, INTERRUPTS_CAN_BE_PROCESSED() ? ZKL_STORE_OPTIONAL : ZKL_STORE_BRIEF);
+	do
+	{
+		zkl_store_read(&store);
+		zkl_status_report(&store.record, &report);
+	} while (!zkl_store_write(&store));
+	if (store.failed)
+		ereport(LOG,
+				(errmsg("zklock: could not record the end of the attempt in the record of job \"%s\"", attempt->name),
+				 errhidestmt(true), errhidecontext(true)));
+}
+
+void
+zkl_attempt_succeed(ZklAttempt *attempt)
+{
+	ZklHold    *hold = zkl_attempt_hold(attempt);
+
+	zkl_entry_limit_time(hold->entryno, 0, 0);
+	zkl_hold_retire(hold);
+	zkl_attempt_end(attempt, ZKL_ENDING_DONE, NULL);
+	zkl_pending_let_go();
+}
+
+/* A loss is still a query cancel here. The guard makes it ZK001 where it leaves the statement. */
+static char *
+describe_error(const ZklAttempt *attempt, const ErrorData *error)
+{
+	const ZklHold *hold = zkl_attempt_hold(attempt);
+	char	   *lock = zkl_lock_label(attempt->store.name);
+
+	if (hold != NULL && hold->loss == ZKL_LOSS_BROKEN)
+		return psprintf("ZK001: %s is lost: it was taken away by %s", lock,
+						zkl_text_for_message(zkl_shared->entries[hold->entryno].breaker));
+	if (hold != NULL && error->sqlerrcode == ERRCODE_QUERY_CANCELED && !zkl_guard_is_certain(hold))
+		return psprintf("ZK001: %s is lost", lock);
+	return psprintf("%s: %s", unpack_sql_state(error->sqlerrcode), error->message != NULL ? error->message : "");
+}
+
+void
+zkl_attempt_release(const ZklAttempt *attempt)
+{
+	zkl_guard_refresh();
+	for (ZklHold *hold; (hold = zkl_holds_next(attempt->store.name, NULL)) != NULL;)
+		zkl_hold_drop(hold);
+	zkl_pending_let_go();
+}
+
+void
+zkl_attempt_abort(ZklAttempt *attempt, const ErrorData *error, const char *remark)
+{
+	char	   *text;
+
+	zkl_guard_refresh();
+	text = attempt->started ? describe_error(attempt, error) : NULL;
+	zkl_attempt_release(attempt);
+	if (text == NULL)
+		return;
+
+	/*
+	 * The report precedes the abort, so that a client that sees the error
+	 * finds it in zk_jobs. The failed code may have left LWLocks, which the
+	 * abort would release first too. A second error would hide this one.
+	 */
+	HOLD_INTERRUPTS();
+	LWLockReleaseAll();
+	zkl_attempt_end(attempt, ZKL_ENDING_FAILED, remark != NULL ? psprintf("%s; %s", text, remark) : text);
+	RESUME_INTERRUPTS();
+}

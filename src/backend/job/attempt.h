@@ -1,0 +1,108 @@
+/*-------------------------------------------------------------------------
+ *
+ * attempt.h
+ *	  The steps of one attempt at a tick, for the procedures and for zk_job_begin.
+ *
+ * A caller takes these steps. If one returns false, it has set the outcome.
+ *
+ *	zkl_attempt_find_tick	reads the job record and the progress, without the lock
+ *	zkl_acquire				tries the lock; if it is taken, zkl_attempt_found_busy follows
+ *	zkl_attempt_start		reads both again, and records the attempt
+ *	zkl_attempt_claim		claims the tick, unless the job has a target
+ *	zkl_attempt_end			logs and reports the end; then the caller releases the lock
+ *
+ * After an error, zkl_attempt_abort replaces the last step.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_ATTEMPT_H
+#define ZKL_ATTEMPT_H
+
+#include "datatype/timestamp.h"
+#include "fmgr.h"
+
+#include "backend/holds.h"
+#include "backend/job/status.h"
+#include "backend/job/store.h"
+#include "backend/lock/ticks.h"
+
+typedef struct ZklAttempt
+{
+	/* The caller can change these after zkl_attempt_init(). */
+	bool		uses_stored;	/* take the calendar and the mode from the job
+								 * record */
+	ZklCalendar calendar;
+	ZklJobMode	mode;
+	Oid			target;			/* InvalidOid = none; else SPI is connected */
+	TimestampTz horizon;		/* no later tick is chosen */
+	bool		is_client;		/* zk_job_begin */
+	char		caller[ZKL_CALLER_SIZE];	/* UTF-8 */
+
+	const char *name;			/* in the database's encoding */
+	ZklStore	store;			/* its name is that of the lock */
+	ZklProgress progress;		/* as read last */
+	ZklPlan		plan;			/* made from that */
+	TimestampTz planned_at;
+	const char *outcome;
+
+	int64		token;			/* of the lock; 0 = not acquired */
+	bool		started;		/* and has not ended */
+	ZklTime		started_at;
+	ZklTickClaim *claim;
+} ZklAttempt;
+
+/* Prepares an attempt by this server at the job that the first argument names. */
+extern void zkl_attempt_init(ZklAttempt *attempt, FunctionCallInfo fcinfo);
+
+/* Raises 55000 if this backend holds the job's lock, which would not exclude it. */
+extern void zkl_attempt_refuse_holder(const ZklAttempt *attempt, const char *hint);
+
+/* With a target, this commits the transaction between two reads of the progress. */
+extern bool zkl_attempt_find_tick(ZklAttempt *attempt);
+
+/* Sets the outcome "busy", and lets the holder know that this caller waits. */
+extern void zkl_attempt_found_busy(ZklAttempt *attempt);
+
+/* Logs the outcome "too late". Call it once, at the end of a call. */
+extern void zkl_attempt_log_outcome(const ZklAttempt *attempt);
+
+/* The backend must hold the lock, with attempt->token. */
+extern bool zkl_attempt_start(ZklAttempt *attempt);
+
+/* Returns false, and ends the attempt, if the tick is over. Else it warns as the next function. */
+extern bool zkl_attempt_claim(ZklAttempt *attempt);
+
+/* Raises a WARNING if the plan leaves earlier ticks behind. */
+extern void zkl_attempt_warn_of_gap(const ZklAttempt *attempt);
+
+/* Returns the hold that the attempt has acquired, or NULL if it was released. */
+extern ZklHold *zkl_attempt_hold(const ZklAttempt *attempt);
+
+/*
+ * Logs the end of a started attempt, and reports it in the job record if the coordinator answers.
+ * "error" is in the database's encoding, and NULL unless the attempt has failed.
+ */
+extern void zkl_attempt_end(ZklAttempt *attempt, ZklEnding ending, const char *error);
+
+/*
+ * Ends an attempt whose tick is recorded as done, and releases the lock. A loss of the lock
+ * during the report raises no error.
+ */
+extern void zkl_attempt_succeed(ZklAttempt *attempt);
+
+/*
+ * Releases the lock at once, with any further acquires of it. The work under it must be committed,
+ * or certain to abort. A loss is noted first, so that it is still reported as ZK001.
+ */
+extern void zkl_attempt_release(const ZklAttempt *attempt);
+
+/*
+ * For PG_CATCH, after FlushErrorState(). Releases the lock at once, and ends the attempt as
+ * failed. "remark", unless NULL, is added to the error's text. The caller must throw the error
+ * again, so that the transaction aborts.
+ */
+extern void zkl_attempt_abort(ZklAttempt *attempt, const ErrorData *error, const char *remark);
+
+#endif							/* ZKL_ATTEMPT_H */

@@ -1,0 +1,238 @@
+/*-------------------------------------------------------------------------
+ *
+ * client.c
+ *	  Bracket the work of a client program: zk_job_begin, zk_job_end.
+ *
+ * Between the two calls the backend holds an ordinary backend-level lock. The client can lose or
+ * release it, and its attempt then ends without a report.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/xlog.h"
+#include "miscadmin.h"
+#include "utils/builtins.h"
+#include "utils/memutils.h"
+#include "utils/timestamp.h"
+
+#include "backend/args.h"
+#include "backend/functions.h"
+#include "backend/guard/guard.h"
+#include "backend/job/attempt.h"
+#include "backend/lock/acquire.h"
+#include "backend/messages.h"
+#include "backend/preconditions.h"
+#include "backend/row.h"
+#include "backend/written.h"
+
+/* A started attempt of this backend's client. */
+typedef struct Client
+{
+	ZklAttempt	attempt;
+	MemoryContext context;		/* has this struct, and all that it points to */
+	struct Client *next;
+} Client;
+
+static Client *clients = NULL;
+
+ZKL_SQL_FUNCTION(zkl_job_begin);
+
+/* Frees the attempts that have ended, or whose lock the client has released. */
+static void
+forget_ended(void)
+{
+	for (Client **link = &clients; *link != NULL;)
+	{
+		Client	   *client = *link;
+		const ZklHold *hold = zkl_attempt_hold(&client->attempt);
+
+		if (client->attempt.started && hold != NULL && hold->backend_count > 0)
+		{
+			link = &client->next;
+			continue;
+		}
+		if (client->attempt.started)
+			zkl_attempt_end(&client->attempt, ZKL_ENDING_FAILED, "the lock was released before zk_job_end");
+		*link = client->next;
+		MemoryContextDelete(client->context);
+	}
+}
+
+static void
+set_caller(ZklAttempt *attempt, FunctionCallInfo fcinfo)
+{
+	char	   *caller = text_to_cstring(PG_GETARG_TEXT_PP(1));
+
+	if (caller[0] == '\0')
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("caller must not be empty"),
+				 errhint("Specify the name of the client's host, or omit it to use zklock.server_name.")));
+	zkl_copy_as_utf8(attempt->caller, sizeof(attempt->caller), caller);
+}
+
+/* Returns true with the lock and a tick. Otherwise the outcome is set, and the lock may be held. */
+static bool
+take_tick(ZklAttempt *attempt)
+{
+	if (!zkl_attempt_find_tick(attempt))
+		return false;
+	attempt->token = zkl_acquire(attempt->store.name, ZKL_MODE_EXCLUSIVE, false, true, 0);
+	if (attempt->token == 0)
+	{
+		zkl_attempt_found_busy(attempt);
+		return false;
+	}
+	do
+	{
+		if (!zkl_attempt_start(attempt))
+			return false;
+	} while (!zkl_attempt_claim(attempt));
+	zkl_guard_check();
+	return true;
+}
+
+/* In PG_CATCH: records the error as the attempt's failure, and throws it again. */
+static void
+abort_attempt(ZklAttempt *attempt, MemoryContext context, const char *remark)
+{
+	ErrorData  *error;
+
+	MemoryContextSwitchTo(context);
+	error = CopyErrorData();
+	FlushErrorState();			/* see zkl_has_written() */
+	zkl_attempt_abort(attempt, error, remark);
+	ReThrowError(error);
+}
+
+/* Returns a client in a new child of the current memory context. */
+static Client *
+begin(FunctionCallInfo fcinfo)
+{
+	MemoryContext context = AllocSetContextCreate(CurrentMemoryContext, "zklock job", ALLOCSET_DEFAULT_SIZES);
+	MemoryContext outer = MemoryContextSwitchTo(context);
+	Client	   *client = palloc0(sizeof(Client));
+	ZklAttempt *attempt = &client->attempt;
+
+	client->context = context;
+	zkl_attempt_init(attempt, fcinfo);
+	attempt->uses_stored = attempt->is_client = true;
+	attempt->outcome = "standby";
+	if (!PG_ARGISNULL(1))
+		set_caller(attempt, fcinfo);
+	zkl_refuse_backend_level();
+	zkl_guard_check();
+	zkl_attempt_refuse_holder(attempt, "Call zk_job_end first, and end a transaction that has written.");
+	PG_TRY();
+	{
+		if (RecoveryInProgress() || !take_tick(attempt))
+			zkl_attempt_release(attempt);
+	}
+	PG_CATCH();
+	{
+		abort_attempt(attempt, outer, NULL);
+	}
+	PG_END_TRY();
+	MemoryContextSwitchTo(outer);
+	return client;
+}
+
+/* zk_job_begin(name text, caller text, OUT outcome text, OUT tick timestamptz, OUT token bigint) */
+Datum
+zkl_job_begin(PG_FUNCTION_ARGS)
+{
+	ZklRow		row = {.n = 0};
+	Client	   *client;
+
+	zkl_refuse_wrong_process();
+	forget_ended();
+
+	client = begin(fcinfo);
+	if (client->attempt.started)
+	{
+		MemoryContextSetParent(client->context, TopMemoryContext);
+		client->next = clients;
+		clients = client;
+		zkl_row_put_text(&row, "started");
+		zkl_row_put(&row, TimestampTzGetDatum(client->attempt.plan.tick));
+		zkl_row_put_int(&row, client->attempt.token);
+	}
+	else
+	{
+		zkl_attempt_log_outcome(&client->attempt);
+		zkl_row_put_text(&row, client->attempt.outcome);
+		zkl_row_put_null(&row);
+		zkl_row_put_null(&row);
+		MemoryContextDelete(client->context);
+	}
+	return zkl_row_only(fcinfo, &row);
+}
+
+/* Raises ZK001, and releases the lock, unless that is certain. */
+static void
+require_lock(ZklAttempt *attempt, const char *client_error)
+{
+	MemoryContext context = CurrentMemoryContext;
+
+	zkl_guard_refresh();
+	if (zkl_guard_is_certain(zkl_attempt_hold(attempt)))
+		return;
+	PG_TRY();
+	{
+		zkl_guard_raise(zkl_attempt_hold(attempt));
+	}
+	PG_CATCH();
+	{
+		abort_attempt(attempt, context, client_error);
+	}
+	PG_END_TRY();
+}
+
+/*
+ * zk_job_end(name text, error text) returns void
+ *
+ * After any error but ZK001 the attempt continues, so the client can call again.
+ */
+Datum
+zkl_job_end(PG_FUNCTION_ARGS)
+{
+	char	   *error = PG_ARGISNULL(1) ? NULL : text_to_cstring(PG_GETARG_TEXT_PP(1));
+	char		name[ZKL_NAME_MAX + 1];
+	ZklAttempt *attempt = NULL;
+
+	zkl_refuse_wrong_process();
+	zkl_name_argument(fcinfo, name);
+	forget_ended();
+	for (Client *client = clients; client != NULL; client = client->next)
+		if (strcmp(client->attempt.store.name, name) == 0)
+			attempt = &client->attempt;
+	if (attempt == NULL)
+	{
+		ereport(WARNING,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("this backend has not begun a tick of job \"%s\"", text_to_cstring(PG_GETARG_TEXT_PP(0)))));
+		PG_RETURN_VOID();
+	}
+
+	require_lock(attempt, error);
+	if (error == NULL && attempt->mode == ZKL_JOB_RETRY && zkl_has_written())
+		ereport(ERROR,
+				(errcode(ERRCODE_ACTIVE_SQL_TRANSACTION),
+				 errmsg("zk_job_end cannot record a success in a transaction that has written"),
+				 errdetail("A rollback would undo the work but leave the tick marked as done."),
+				 errhint("COMMIT first, and call it in a statement that does not write.")));
+	if (error == NULL)
+		zkl_tick_complete_for_client(attempt->claim);
+
+	/* A cancel must not leave the lock behind without its attempt. */
+	HOLD_INTERRUPTS();
+	zkl_attempt_end(attempt, error == NULL ? ZKL_ENDING_DONE : ZKL_ENDING_FAILED, error);
+	zkl_guard_refresh();
+	zkl_hold_release(zkl_attempt_hold(attempt));
+	RESUME_INTERRUPTS();
+	forget_ended();
+	PG_RETURN_VOID();
+}

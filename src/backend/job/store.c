@@ -1,0 +1,232 @@
+/*-------------------------------------------------------------------------
+ *
+ * store.c
+ *	  Read and write job records at the coordinator.
+ *
+ * A job record is a note of the kind ZKL_NOTE_JOB; see coordinator.h.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "backend/inquire.h"
+#include "backend/job/store.h"
+#include "backend/messages.h"
+#include "common/errors.h"
+#include "common/settings.h"
+
+/* Records without a schedule leave room for those of operators. */
+#define MAX_RECORDS				10000
+#define MAX_WITHOUT_SCHEDULE	9000
+
+/* A change fails after this many conflicts, if they have also lasted this long. */
+#define MIN_CONFLICTS			5
+#define CONFLICTS_TIMEOUT_MS	10000
+
+StaticAssertDecl(ZKL_RECORD_SIZE <= ZKL_NOTE_SIZE, "a job record must fit into a note");
+
+static bool
+is_optional(const ZklStore *store)
+{
+	return store->use == ZKL_STORE_OPTIONAL || store->use == ZKL_STORE_BRIEF;
+}
+
+/* Returns the palloc'd answer. Returns NULL if an optional query has none. */
+static ZklDesk *
+query(const ZklStore *store, ZklQuestion *question)
+{
+	int			left = ZKL_STORE_TIMEOUT_MS;
+
+	strlcpy(question->name, store->name, sizeof(question->name));
+	question->note.kind = ZKL_NOTE_JOB;
+	if (!is_optional(store))
+		return zkl_inquire(question, store->use != ZKL_STORE_OPERATOR, left);
+	if (store->use == ZKL_STORE_BRIEF)
+		left -= (int) ((zkl_now() - store->since) / 1000);
+	return left > 0 ? zkl_inquire_quietly(question, left, store->use == ZKL_STORE_OPTIONAL) : NULL;
+}
+
+static void
+raise_rejected(const ZklStore *store, const ZklDesk *answer)
+{
+	ereport(ERROR,
+			(errcode(answer->result == ZKL_ANSWER_DENIED ? ERRCODE_INSUFFICIENT_PRIVILEGE :
+					 ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
+			 errmsg("%s rejected a request about job \"%s\"", zkl_coordinator_name(), zkl_text_for_message(store->name)),
+			 errdetail("%s", zkl_text_for_message(answer->text))));
+}
+
+static void
+fail(ZklStore *store, const ZklDesk *answer)
+{
+	if (answer != NULL && !is_optional(store))
+		raise_rejected(store, answer);
+	store->failed = true;
+}
+
+void
+zkl_store_init(ZklStore *store, const char *name, ZklStoreUse use)
+{
+	memset(store, 0, sizeof(*store));
+	strlcpy(store->name, name, sizeof(store->name));
+	store->use = use;
+	store->since = zkl_now();
+	zkl_record_init(&store->record);
+}
+
+static void
+read_record(ZklStore *store, bool may_be_stale)
+{
+	ZklQuestion question = {.kind = ZKL_QUESTION_READ_NOTE, .may_be_stale = may_be_stale};
+	ZklDesk    *answer = query(store, &question);
+
+	if (answer == NULL || answer->result != ZKL_ANSWER_OK)
+	{
+		fail(store, answer);
+		return;
+	}
+	store->version = answer->note.version;
+	store->total = answer->note.total;
+	store->exists = store->version != 0;
+	store->invalid = !zkl_record_read(answer->note.data, answer->note.len, &store->record) && store->exists;
+	(void) zkl_record_write(&store->record, store->unchanged);
+	pfree(answer);
+}
+
+void
+zkl_store_read(ZklStore *store)
+{
+	read_record(store, false);
+}
+
+void
+zkl_store_peek(ZklStore *store)
+{
+	read_record(store, true);
+}
+
+bool
+zkl_store_is_changed(const ZklStore *store)
+{
+	char		text[ZKL_RECORD_SIZE];
+
+	(void) zkl_record_write(&store->record, text);
+	return strcmp(text, store->unchanged) != 0;
+}
+
+static void
+count_conflict(ZklStore *store)
+{
+	if (store->conflicts++ == 0 && store->use != ZKL_STORE_BRIEF)
+		store->since = zkl_now();
+	if (store->conflicts < MIN_CONFLICTS || zkl_now() - store->since < ZKL_MS(CONFLICTS_TIMEOUT_MS))
+		return;
+	if (!is_optional(store))
+		ereport(ERROR,
+				(errcode(ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
+				 errmsg("%s reported too many concurrent changes to the record of job \"%s\"",
+						zkl_coordinator_name(), zkl_text_for_message(store->name))));
+	store->failed = true;
+}
+
+/*
+ * Stores the text, or removes the record if that is empty. A write whose reply is lost is sent
+ * again and then conflicts with itself, and etcd can reject a write that it has executed. So
+ * only a read tells whether a write has failed.
+ */
+static bool
+write_text(ZklStore *store, const char *text)
+{
+	ZklQuestion question = {.kind = ZKL_QUESTION_WRITE_NOTE};
+	ZklDesk    *answer;
+	bool		written;
+
+	question.note.version = store->version;
+	question.note.len = (int) strlcpy(question.note.data, text, sizeof(question.note.data));
+	answer = query(store, &question);
+	if (answer == NULL)
+	{
+		fail(store, NULL);
+		return true;
+	}
+	written = answer->result == ZKL_ANSWER_OK;
+	if (!written)
+	{
+		zkl_store_read(store);
+		written = strcmp(store->exists ? store->unchanged : "", text) == 0;
+	}
+	if (written)
+		store->conflicts = 0;
+	else if (answer->result == ZKL_ANSWER_CHANGED)
+		count_conflict(store);
+	else
+		fail(store, answer);
+	pfree(answer);
+	return written || store->failed;
+}
+
+bool
+zkl_store_write(ZklStore *store)
+{
+	char		text[ZKL_RECORD_SIZE];
+
+	if (store->failed || store->invalid || !zkl_store_is_changed(store))
+		return true;
+	if (!store->exists && !zkl_record_is_scheduled(&store->record) && store->total >= MAX_WITHOUT_SCHEDULE)
+		return true;
+	if (!store->exists && store->total >= MAX_RECORDS)
+		ereport(ERROR,
+				(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
+				 errmsg("too many jobs"),
+				 errdetail("%s stores %d job records, and they do not expire.", zkl_coordinator_name(), store->total),
+				 errhint("Remove unused jobs with zk_job_unschedule(name).")));
+	(void) zkl_record_write(&store->record, text);
+	return write_text(store, text);
+}
+
+bool
+zkl_store_remove(ZklStore *store)
+{
+	return !store->exists || write_text(store, "");
+}
+
+void
+zkl_store_require_valid(const ZklStore *store)
+{
+	if (store->invalid)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("%s has an invalid record of job \"%s\"", zkl_coordinator_name(), zkl_text_for_message(store->name)),
+				 errhint("Remove it with zk_job_unschedule, and schedule the job again. The job keeps its progress.")));
+}
+
+void
+zkl_store_require_schedule(const ZklStore *store)
+{
+	zkl_store_require_valid(store);
+	if (!zkl_record_is_scheduled(&store->record))
+		ereport(ERROR,
+				(errcode(ERRCODE_UNDEFINED_OBJECT),
+				 errmsg("job \"%s\" has no schedule", zkl_text_for_message(store->name)),
+				 errhint("Check the name in zk_jobs, or store a schedule with zk_job_schedule.")));
+}
+
+/* The attempt was granted the lock, so it holds it for as long as its contender exists. */
+bool
+zkl_store_attempt_holds_lock(const ZklStore *store)
+{
+	ZklQuestion question = {.kind = ZKL_QUESTION_QUEUE};
+	ZklDesk    *queue;
+	bool		holds = false;
+
+	Assert(!is_optional(store));
+	queue = query(store, &question);
+	if (queue->result != ZKL_ANSWER_OK && queue->result != ZKL_ANSWER_NOTHING_THERE)
+		raise_rejected(store, queue);
+	for (int i = 0; i < queue->nrows; i++)
+		holds |= queue->rows[i].token == store->record.token;
+	pfree(queue);
+	return holds;
+}

@@ -1,0 +1,84 @@
+/*-------------------------------------------------------------------------
+ *
+ * store.h
+ *	  Read and write job records at the coordinator.
+ *
+ * Every change is a conditional write, in this loop:
+ *
+ *	do
+ *	{
+ *		zkl_store_read(store);
+ *		... change store->record ...
+ *	} while (!zkl_store_write(store));
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_STORE_H
+#define ZKL_STORE_H
+
+#include "backend/job/record.h"
+#include "common/clock.h"
+#include "common/lockname.h"
+
+/* How long the coordinator may take to answer one query, in ms. */
+#define ZKL_STORE_TIMEOUT_MS	2000
+
+typedef enum ZklStoreUse
+{
+	ZKL_STORE_REQUIRED,			/* a failure raises an error */
+	ZKL_STORE_OPERATOR,			/* the same, with the mailbox for operators */
+	ZKL_STORE_OPTIONAL,			/* a failure sets "failed", and ends the loop */
+	ZKL_STORE_BRIEF				/* the same, within one timeout in total */
+} ZklStoreUse;
+
+typedef struct ZklStore
+{
+	char		name[ZKL_NAME_MAX + 1]; /* of the job, in UTF-8 */
+	ZklStoreUse use;
+	bool		failed;
+
+	/* The result of the last read. */
+	ZklRecord	record;			/* empty if there is none, or it is invalid */
+	bool		exists;
+	bool		invalid;
+
+	/* For store.c. */
+	int64		version;
+	int			total;
+	char		unchanged[ZKL_RECORD_SIZE];
+	int			conflicts;
+	ZklTime		since;
+} ZklStore;
+
+extern void zkl_store_init(ZklStore *store, const char *name, ZklStoreUse use);
+
+/* Reads the current record. */
+extern void zkl_store_read(ZklStore *store);
+
+/* Reads with one request. The result can be slightly old, and must not be written. */
+extern void zkl_store_peek(ZklStore *store);
+
+/* Has the caller changed the record since it was read? */
+extern bool zkl_store_is_changed(const ZklStore *store);
+
+/*
+ * Writes the record if the caller has changed it. Returns false if the stored one has changed
+ * meanwhile. A new record without a schedule is silently left out if there are too many records.
+ */
+extern bool zkl_store_write(ZklStore *store);
+
+/* Removes the record, with the same result. */
+extern bool zkl_store_remove(ZklStore *store);
+
+/* Raises 55000 if the record is invalid. */
+extern void zkl_store_require_valid(const ZklStore *store);
+
+/* The same, and raises 42704 if it has no schedule. */
+extern void zkl_store_require_schedule(const ZklStore *store);
+
+/* Reads the queue of the job's lock. Does the recorded attempt still hold it? */
+extern bool zkl_store_attempt_holds_lock(const ZklStore *store);
+
+#endif							/* ZKL_STORE_H */

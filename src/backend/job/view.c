@@ -1,0 +1,175 @@
+/*-------------------------------------------------------------------------
+ *
+ * view.c
+ *	  The view zk_jobs.
+ *
+ * The backend lists the job records page by page. It makes further queries only for a job whose
+ * latest attempt has not reported its end. The result is no snapshot.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "funcapi.h"
+#include "miscadmin.h"
+#include "utils/memutils.h"
+#include "utils/timestamp.h"
+
+#include "backend/functions.h"
+#include "backend/inquire.h"
+#include "backend/job/status.h"
+#include "backend/job/store.h"
+#include "backend/job/stored.h"
+#include "backend/messages.h"
+#include "backend/preconditions.h"
+#include "backend/row.h"
+#include "common/errors.h"
+#include "common/settings.h"
+
+/* A job that starts attempts faster than this many checks can follow is running. */
+#define MAX_CHECKS	3
+
+ZKL_SQL_FUNCTION(zkl_jobs_view);
+
+/*
+ * Shows an attempt that has ended without a report as failed. A successful attempt reports before
+ * it releases the lock, so only a record that is read after the lock was gone can tell.
+ */
+static void
+check_attempt(ZklStore *store)
+{
+	ZklRecord  *record = &store->record;
+
+	for (int i = 0; i < MAX_CHECKS && record->unreported && !zkl_store_attempt_holds_lock(store); i++)
+	{
+		int64		token = record->token;
+
+		zkl_store_read(store);
+		if (record->token == token)
+			zkl_status_abandon(record, record->started_at);
+	}
+}
+
+static void
+put_instant(ZklRow *row, TimestampTz instant)
+{
+	if (TIMESTAMP_NOT_FINITE(instant))
+		zkl_row_put_null(row);
+	else
+		zkl_row_put(row, TimestampTzGetDatum(instant));
+}
+
+static void
+put_duration(ZklRow *row, int64 length)
+{
+	Interval   *interval = palloc0(sizeof(Interval));
+
+	interval->day = (int32) (length / USECS_PER_DAY);
+	interval->time = length % USECS_PER_DAY;
+	if (length > 0)
+		zkl_row_put(row, IntervalPGetDatum(interval));
+	else
+		zkl_row_put_null(row);
+}
+
+static void
+put_job(FunctionCallInfo fcinfo, ZklStore *store)
+{
+	ZklRecord  *record = &store->record;
+	TimestampTz now = GetCurrentTimestamp();
+	TimestampTz next_tick = DT_NOBEGIN;
+	const char *state = "";
+	ZklRow		row = {.n = 0};
+	ZklCalendar calendar;
+
+	/* A job that this server cannot run must raise an alert. */
+	if (store->invalid)
+	{
+		state = "failing";
+		strlcpy(record->error, "the job record is invalid; remove it with zk_job_unschedule", sizeof(record->error));
+	}
+	else if (zkl_record_is_scheduled(record) && !zkl_stored_calendar(record, store->name, WARNING, &calendar))
+		state = record->paused ? "paused" : "failing";
+	else if (zkl_record_is_scheduled(record))
+	{
+		state = zkl_status_state(record, &calendar, now);
+		next_tick = zkl_status_next_tick(record, &calendar, now);
+	}
+
+	zkl_row_put_lock_name(&row, store->name);
+	zkl_row_put_text(&row, state);
+	put_instant(&row, record->last_tick);
+	put_instant(&row, next_tick);
+	put_instant(&row, record->unreported ? record->tick : DT_NOBEGIN);
+	zkl_row_put_text(&row, record->caller);
+	put_instant(&row, record->started_at);
+	put_duration(&row, record->duration);
+	zkl_row_put(&row, Int32GetDatum((int32) Min(record->failures, PG_INT32_MAX)));
+	zkl_row_put_text(&row, record->error);
+	put_instant(&row, record->error_at);
+	zkl_row_put_text(&row, record->schedule);
+	zkl_row_put_text(&row, record->zone);
+	zkl_row_put_text(&row, store->invalid ? "" : zkl_job_modes[record->mode]);
+	put_duration(&row, record->max_delay);
+	put_duration(&row, record->timeout);
+	put_instant(&row, record->first_at);
+	put_instant(&row, record->skipped_to);
+	zkl_row_finish(fcinfo, &row);
+}
+
+static void
+put_item(FunctionCallInfo fcinfo, const ZklListItem *item)
+{
+	ZklStore	store;
+
+	if (item->denied)
+		ereport(WARNING,
+				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+				 errmsg("%s denies access to \"%s\", which is not listed", zkl_coordinator_name(),
+						zkl_text_for_message(item->name))));
+	if (!item->exists)
+		return;
+	zkl_store_init(&store, item->name, ZKL_STORE_REQUIRED);
+	store.exists = true;
+	store.invalid = !zkl_record_read(item->data, item->len, &store.record);
+	check_attempt(&store);
+	if (store.exists)
+		put_job(fcinfo, &store);
+}
+
+/* zk_jobs() returns setof record */
+Datum
+zkl_jobs_view(PG_FUNCTION_ARGS)
+{
+	ZklQuestion question = {.kind = ZKL_QUESTION_LIST_JOBS, .note.kind = ZKL_NOTE_JOB};
+	MemoryContext page_context;
+	MemoryContext outer;
+
+	zkl_require_preload();
+	InitMaterializedSRF(fcinfo, 0);
+	page_context = AllocSetContextCreate(CurrentMemoryContext, "zklock jobs", ALLOCSET_DEFAULT_SIZES);
+	outer = MemoryContextSwitchTo(page_context);
+	do
+	{
+		ZklDesk    *page = zkl_inquire(&question, true, ZKL_STORE_TIMEOUT_MS);
+
+		if (page->result != ZKL_ANSWER_OK)
+			ereport(ERROR,
+					(errcode(page->result == ZKL_ANSWER_DENIED ? ERRCODE_INSUFFICIENT_PRIVILEGE :
+							 ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
+					 errmsg("%s rejected a request to list its jobs", zkl_coordinator_name()),
+					 errdetail("%s", zkl_text_for_message(page->text))));
+		for (int i = 0; i < page->nitems; i++)
+		{
+			CHECK_FOR_INTERRUPTS();
+			put_item(fcinfo, &page->items[i]);
+		}
+		strlcpy(question.cursor, page->cursor, sizeof(question.cursor));
+		MemoryContextReset(page_context);
+	} while (question.cursor[0] != '\0');
+	MemoryContextSwitchTo(outer);
+	MemoryContextDelete(page_context);
+	return (Datum) 0;
+}
