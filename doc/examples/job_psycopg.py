@@ -1,0 +1,35 @@
+"""Run one tick of a job with a stored schedule in a psycopg 3 program. See doc/scheduled-jobs.md."""
+
+import contextlib
+import socket
+from collections.abc import Callable
+from datetime import datetime
+from typing import Any
+
+import psycopg
+
+Work = Callable[[psycopg.Connection[Any], datetime, int], None]
+
+
+def run_due(conninfo: str, name: str, work: Work) -> str:
+    """Call work(connection, tick, token) if a tick is open. Return "done", or why nothing ran.
+
+    Call this on every host, more often than the job is due. The work must commit what it writes.
+    If the lock is lost, the connection's next statement fails with ZK001. Work elsewhere continues,
+    so present the fencing token there.
+    """
+    # Closing the connection ends the attempt, whatever has happened.
+    with psycopg.connect(conninfo, autocommit=True) as connection:
+        [(outcome, tick, token)] = connection.execute(
+            "SELECT outcome, tick, token FROM zk_job_begin(%s, %s)", [name, socket.gethostname()])
+        if outcome != "started":
+            return str(outcome)
+        try:
+            work(connection, tick, token)
+        except Exception as error:
+            # zk_jobs shows a failure even if this report is lost.
+            with contextlib.suppress(psycopg.Error):
+                connection.execute("SELECT zk_job_end(%s, %s)", [name, repr(error)])
+            raise
+        connection.execute("SELECT zk_job_end(%s)", [name])
+        return "done"
