@@ -65,16 +65,16 @@ zklock_contended:
     - wait_seconds: {usage: COUNTER, description: "Time spent waiting"}
     - hold_seconds: {usage: COUNTER, description: "Time held"}
 
-# Jobs with a target. Run this query in the target database; it needs no preloaded library.
-zklock_target_jobs:
+# Jobs with a stored schedule. Every server gives the same answer.
+zklock_job:
   query: |
-    SELECT resource AS name, extract(epoch FROM now() - tick) AS tick_age_seconds
-    FROM zk_fence_remote WHERE tick IS NOT NULL
+    SELECT name, state, 1 AS info FROM zk_jobs WHERE state IS NOT NULL
   metrics:
     - name: {usage: LABEL, description: "Name of the job"}
-    - tick_age_seconds: {usage: GAUGE, description: "Age of the last tick that was done"}
+    - state: {usage: LABEL, description: "paused, failing, overdue, running, idle"}
+    - info: {usage: GAUGE, description: "1 for the current state"}
 
-# Jobs without a target. Every server gives the same answer.
+# Jobs without a target. For those with one, see postgres_exporter_target.yml.
 zklock_jobs:
   query: |
     SELECT name, extract(epoch FROM now() - coalesce(last_tick, 'epoch')) AS tick_age_seconds

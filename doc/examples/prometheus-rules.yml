@@ -1,5 +1,5 @@
-# Alerts for zklock on the metrics of postgres_exporter.yml: name this file below rule_files in
-# prometheus.yml. doc/monitoring.md says why each matters.
+# Alerts for zklock on the metrics of postgres_exporter.yml and postgres_exporter_target.yml: name this
+# file below rule_files in prometheus.yml. doc/monitoring.md says why each matters.
 
 groups:
   - name: zklock
@@ -37,9 +37,33 @@ groups:
         annotations:
           summary: "A backend has waited for a lock for {{ $value | humanizeDuration }}"
           description: "SELECT * FROM zk_lock_blockers shows the holder and a command that ends the wait."
+      - alert: ZklockJobFailing
+        expr: max by (name) (zklock_job_info{state="failing"})
+        # Another server can take over meanwhile.
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Job {{ $labels.name }} is failing"
+          description: "zk_jobs.last_error has the server and the cause."
       - alert: ZklockJobOverdue
-        # For daily jobs. For others, select them by name, and allow their period and the time of a run.
-        expr: max by (name) (zklock_target_jobs_tick_age_seconds or zklock_jobs_tick_age_seconds) > 26 * 3600
+        expr: max by (name) (zklock_job_info{state="overdue"})
+        labels: {severity: critical}
+        annotations:
+          summary: "A tick of job {{ $labels.name }} is more than ten minutes late"
+          description: "Check zk_jobs.running_tick, and the scheduler's log on each server, such as cron.job_run_details."
+      - alert: ZklockJobMissing
+        # Silence this for a job that you remove. For one that must exist, add: or absent(zklock_job_info{name="..."})
+        expr: max by (name) (max_over_time(zklock_job_info[7d])) unless on (name) zklock_job_info
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "Job {{ $labels.name }} is no longer in zk_jobs"
+          description: "Its schedule was removed or lost, or no server can reach the coordinator."
+      - alert: ZklockTickOld
+        # For daily jobs without a stored schedule. Select others by name, and allow their period and the time of a run.
+        expr: >
+          max by (name) (zklock_target_jobs_tick_age_seconds or zklock_jobs_tick_age_seconds) > 26 * 3600
+          unless on (name) zklock_job_info
         labels: {severity: critical}
         annotations:
           summary: "Job {{ $labels.name }} has done no tick for {{ $value | humanizeDuration }}"

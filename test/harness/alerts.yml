@@ -19,6 +19,13 @@ tests:
       - {series: 'zklock_locks_oldest_seconds{state="held"}', values: '0+5000x60'}
       - {series: 'zklock_target_jobs_tick_age_seconds{name="billing"}', values: '86400+60x60'}
       - {series: 'zklock_jobs_tick_age_seconds{name="mail"}', values: '86400+60x60'}
+      # A weekly job with a stored schedule, whose one failure is taken over. One server stops reporting.
+      - {series: 'zklock_jobs_tick_age_seconds{name="weekly"}', values: '500000+60x60'}
+      - {series: 'zklock_job_info{name="weekly", state="idle", server="a"}', values: '1x56 stale'}
+      - {series: 'zklock_job_info{name="weekly", state="failing", server="a"}', values: '_x57 1x3'}
+      - {series: 'zklock_job_info{name="weekly", state="idle", server="b"}', values: '1x10 stale'}
+      - {series: 'zklock_job_info{name="report", state="paused"}', values: '1x60'}
+      - {series: 'zklock_job_info{name="backup", state="running"}', values: '1x60'}
     promql_expr_test:
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 1h, exp_samples: []}
 
@@ -36,6 +43,10 @@ tests:
       - {series: 'zklock_target_jobs_tick_age_seconds{name="billing"}', values: '91000+60x60'}
       - {series: 'zklock_jobs_tick_age_seconds{name="mail", server="a"}', values: '91000+60x60'}
       - {series: 'zklock_jobs_tick_age_seconds{name="mail", server="b"}', values: '91000+60x60'}
+      - {series: 'zklock_job_info{name="backup", state="failing", server="a"}', values: '1x60'}
+      - {series: 'zklock_job_info{name="backup", state="failing", server="b"}', values: '1x60'}
+      - {series: 'zklock_job_info{name="report", state="overdue"}', values: '1x60'}
+      - {series: 'zklock_job_info{name="weekly", state="idle"}', values: '1x30 stale'}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 1h
@@ -45,5 +56,8 @@ tests:
           - {labels: '{alertname="ZklockLapses"}', value: 1}
           - {labels: '{alertname="ZklockHeartbeatsSlow"}', value: 1}
           - {labels: '{alertname="ZklockWaiting"}', value: 1}
-          - {labels: '{alertname="ZklockJobOverdue"}', value: 2}
+          - {labels: '{alertname="ZklockJobFailing"}', value: 1}
+          - {labels: '{alertname="ZklockJobOverdue"}', value: 1}
+          - {labels: '{alertname="ZklockJobMissing"}', value: 1}
+          - {labels: '{alertname="ZklockTickOld"}', value: 2}
           - {labels: '{alertname="ZklockFull"}', value: 1}

@@ -32,6 +32,9 @@ poll_until(sub { contenders($zk, 'billing/nightly') == 2 }) // die 'nobody waits
 link_ledger($node_a, $node_b);
 sql($node_a, call_job('billing', 'SELECT 1', q{target => 'ledger.zk_fence_remote'}));
 
+# A job with a stored schedule, which has never succeeded.
+sql($node_a, q{SELECT zk_job_schedule('backup', '@daily', first_at => '2020-01-01'); SELECT zk_job_begin('backup'); SELECT zk_job_end('backup', 'disk full')});
+
 # What the query answers, with the ages that the doc asks for made short
 sub run
 {
@@ -44,13 +47,14 @@ sub run
 my $text = slurp_file("$doc/monitoring.md");
 my %block;
 $block{$1} = $2 while $text =~ /^```sql ([\w-]+)\n(.*?)^```$/msg;
-is(scalar keys %block, 11, 'the blocks of doc/monitoring.md');
+is(scalar keys %block, 12, 'the blocks of doc/monitoring.md');
 my %expected = (
 	health => qr/^b\|connected\|127\.0\.0\.1:\d+\|00:00:0[1-9]/,
 	blockers => qr/^\d+\|billing\/nightly\|[0-9:.]+\|a\|\d+\|\w+\|nightly\|[0-9:.]+\|SELECT public\.zk_lock_break\('billing\/nightly'::pg_catalog\.text, '5 s'::pg_catalog\.interval\);$/,
 	queue => qr/^1\|t\|exclusive\|a\|.*\n2\|f\|exclusive\|b\|/,
 	'cluster-locks' => qr/^billing\/nightly\|a\|\d+\|nightly\|[0-9:.]+\|1\nforgotten\|b\|/,
 	'cluster-jobs' => qr/^mail\/daily\|[^|]+\|\|a$/m,
+	jobs => qr/^backup\|failing\|\|a\|1\|a: disk full$/,
 	'long-holders' => qr/^forgotten\|\d+\|\w+\|forgotten\|backend\|[0-9:.]+$/,
 	'idle-holders' => qr/^forgotten\|\d+\|idle\|/,
 	rates => qr/^0\|0\|1\|0\|\d+\|\d+\|[0-9.]+$/,
@@ -64,14 +68,15 @@ my ($watch) = $text =~ /^(SELECT .*) \\watch 1$/m;
 like(run($watch), qr/^billing\/nightly\|waiting\|.*\nforgotten\|held\|/s, 'doc/monitoring.md: the line for psql');
 
 # YAML of a simple kind: a query is what is indented below "query: |"
-my $exporter = slurp_file("$doc/examples/postgres_exporter.yml");
+my $exporter = join "\n", map { slurp_file("$doc/examples/postgres_exporter$_.yml") } '', '_target';
 my @queries = $exporter =~ /^(\w+):\n  query: \|\n((?:    .*\n)+)  metrics:\n((?:    - .*\n)+)/mg;
-is(scalar @queries, 6 * 3, 'postgres_exporter: six queries');
+is(scalar @queries, 7 * 3, 'postgres_exporter: seven queries');
 while (my ($name, $query, $metrics) = splice @queries, 0, 3)
 {
 	my @columns = $metrics =~ /^    - (\w+): \{usage: (?:LABEL|GAUGE|COUNTER), /mg;
 	my $answer = run("SELECT string_agg(key, ' ') FROM (SELECT * FROM ($query) q LIMIT 1) q, json_each(row_to_json(q))");
 	is($answer, "@columns", "postgres_exporter: $name has the columns that it names");
+	is(run($query), 'backup|failing|1', 'postgres_exporter: the state of each stored job') if $name eq 'zklock_job';
 	# an alert on a series that is absent never fires
 	is(run("SELECT state, count FROM ($query) q ORDER BY state"), "held|1\nlapsed|0\nlost|0\nreleasing|0\nwaiting|1", 'postgres_exporter: every state of a lock is there')
 	  if $name eq 'zklock_locks';

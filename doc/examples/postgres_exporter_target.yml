@@ -1,0 +1,10 @@
+# Metrics for the target database of jobs, which needs no preloaded library. The queries of
+# postgres_exporter.yml would fail there. A member of pg_monitor may run this one.
+
+zklock_target_jobs:
+  query: |
+    SELECT resource AS name, extract(epoch FROM now() - tick) AS tick_age_seconds
+    FROM zk_fence_remote WHERE tick IS NOT NULL
+  metrics:
+    - name: {usage: LABEL, description: "Name of the job"}
+    - tick_age_seconds: {usage: GAUGE, description: "Age of the last tick that was done"}
