@@ -31,7 +31,13 @@ GRANT USAGE ON FOREIGN SERVER ledger TO billing;
 CREATE SCHEMA ledger AUTHORIZATION billing;
 
 -- ---------------------------------------------------------------------
--- 3. In the same database, as the role billing.
+-- 3. Once, on any server, as a superuser. The schedule begins three nights ago.
+
+SELECT zk_job_schedule('billing/nightly', '0 2 * * *', 'Europe/Berlin', mode => 'target',
+	max_delay => '3 days', timeout => '2 h', first_at => now() - interval '3 days');
+
+-- ---------------------------------------------------------------------
+-- 4. On each server, as the role billing.
 
 CREATE USER MAPPING FOR CURRENT_USER SERVER ledger OPTIONS (user 'billing', password 'change me');
 IMPORT FOREIGN SCHEMA public LIMIT TO (zk_fence_remote, entry) FROM SERVER ledger INTO ledger;
@@ -43,6 +49,9 @@ CREATE PROCEDURE ledger.bill(tick timestamptz) LANGUAGE sql AS $$
 $$;
 
 SELECT cron.schedule('billing', '* * * * *', $$
-	CALL zk_job_run('billing/nightly', 'CALL ledger.bill($1)',
-		'1 day', '2026-01-01 02:00', 'Europe/Berlin',
-		target => 'ledger.zk_fence_remote', max_delay => '3 days') $$);
+	CALL zk_job_run_due('billing/nightly', 'CALL ledger.bill($1)', target => 'ledger.zk_fence_remote') $$);
+
+-- ---------------------------------------------------------------------
+-- 5. After a minute, on any server, as a member of pg_monitor.
+
+SELECT name, state, last_tick, next_tick, last_caller, last_error FROM zk_jobs;

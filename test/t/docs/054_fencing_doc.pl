@@ -18,7 +18,7 @@ $example{$1} = $2 while $doc =~ /^```\w+ ([\w-]+)\n(.*?)^```$/msg;
 my $blocks = () = $doc =~ /^```\w/mg;
 is(scalar keys %example, $blocks, 'every example has a name of its own');
 # and the examples of zk_fence_once
-my $scheduled = slurp_file(dirname(__FILE__) . '/../../../doc/scheduled-jobs.md');
+my $scheduled = slurp_file(dirname(__FILE__) . '/../../../doc/ticks.md');
 ($example{$_}) = $scheduled =~ /^```sql $_\n(.*?)^```$/ms foreach qw(once-per-tick missed-ticks first-night);
 
 my $zk = coordinator(tick => 500)->start;

@@ -46,9 +46,12 @@ IMPORT FOREIGN SCHEMA public LIMIT TO (zk_fence_remote, entry) FROM SERVER ledge
 CREATE PROCEDURE ledger.bill(tick timestamptz) LANGUAGE sql AS 'INSERT INTO ledger.entry VALUES (tick)';
 END
 my $job = sub { return $node->safe_psql('jobs', $readme{job}) };
-ok(defined poll_until(sub { $job->() =~ /^done\|/ }), 'the job runs');
+like($job->(), qr{^not due\|\nbilling/nightly\|idle\|\|[^|]+\|\|\z}m, 'the job waits for its first night');
+$node->safe_psql('jobs', q{SELECT zk_job_skip('billing/nightly', '-infinity')});
+like($job->(), qr{^done\|(.+)\nbilling/nightly\|idle\|\1\|}m, 'with an open tick it runs, and zk_jobs shows that');
 $job->();
-is($node->safe_psql('accounts', 'SELECT bool_and(n = 1) FROM (SELECT count(*) AS n FROM entry GROUP BY tick) t'), 't', 'and a second call does not repeat the night');
+$node->safe_psql('jobs', slurp_file('doc/ticks.md') =~ /^```sql job\n(.*?)^```$/ms);
+is($node->safe_psql('accounts', 'SELECT bool_and(n = 1) FROM (SELECT count(*) AS n FROM entry GROUP BY tick) t'), 't', 'neither a second call nor the zk_job_run of doc/ticks.md repeats the night');
 $sql->('DROP DATABASE jobs WITH (FORCE); DROP ROLE app');
 
 # doc/install.md
@@ -80,13 +83,14 @@ $_->quit foreach @server;
 $sql->('CREATE ROLE app LOGIN; CREATE ROLE batch LOGIN; CREATE ROLE monitor LOGIN IN ROLE pg_monitor');
 my @with_transaction = (
 	q{zk_xact_lock_acquire('b', 'read')}, q{zk_xact_lock_try_acquire('b', 'read')}, q{zk_lock_is_held('b')}, q{zk_xact_lock_acquire('a')}, q{zk_fencing_token('a')},
-	q{zk_xact_locks_acquire('{e,f}')}, q{zk_xact_locks_try_acquire('{e,f}')});
+	q{zk_xact_locks_acquire('{e,f}')}, q{zk_xact_locks_try_acquire('{e,f}')}, q{zk_schedule_ticks('@daily', 'UTC', now(), 1)});
 my @with_connection = (
 	q{zk_lock_acquire('a')}, q{zk_lock_acquire('a', timeout => '1 s')}, q{zk_lock_try_acquire('a')}, q{zk_lock_release('a')},
 	'zk_lock_release_all()', q{zk_locks_acquire('{a,d}')}, q{zk_locks_try_acquire('{a,d}')},
 	q{zk_semaphore_acquire('c', 2)}, q{zk_semaphore_try_acquire('c', 2)}, q{zk_semaphore_release('c')},
-	q{zk_tick_claim('t', '2020-01-01')}, q{zk_tick_done('t')}, q{zk_tick_last('t')});
-my @procedures = (q{zk_lock_wait('a')}, q{zk_semaphore_wait('c', 2)}, q{zk_job_run('j', 'SELECT 1', '1 day', '2020-01-01', 'UTC')});
+	q{zk_tick_claim('t', '2020-01-01')}, q{zk_tick_done('t')}, q{zk_tick_last('t')}, q{zk_job_begin('s')}, q{zk_job_end('s')});
+my @procedures = (q{zk_lock_wait('a')}, q{zk_semaphore_wait('c', 2)}, q{zk_job_run('j', 'SELECT 1', '1 day', '2020-01-01', 'UTC')}, q{zk_job_run_due('s', 'SELECT 1')});
+$sql->(q{SELECT zk_job_schedule('s', '@daily', first_at => '2020-01-01')});
 my $as = sub { my ($role, $statement) = @_; return ($node->psql('postgres', $statement, extra_params => [ '-U', $role ]))[2]; };
 like($as->($_, "SELECT $with_transaction[0]"), qr/permission denied/, "$_, before the GRANTs: nothing") foreach qw(app batch);
 $sql->($block{$_}) foreach qw(grants backend-grants);

@@ -56,13 +56,13 @@ my @declared;
 while ($reference =~ /^### (zk_\w+)\n(.*?)(?=^#|\z)/msg)
 {
 	my ($name, $entry) = ($1, $2);
-	my ($call, $arguments, $returns) = $entry =~ /\A\n`(CALL )?$name\((.*)\)(?: \xe2\x86\x92 (\w+(?:\[\])?))?`$/m or die "$name has no signature";
+	my ($call, $arguments, $returns) = $entry =~ /\A\n`(CALL )?$name\((.*)\)(?: \xe2\x86\x92 ((?:setof )?\w+(?:\[\])?))?`$/m or die "$name has no signature";
 	die "what does $name return?" unless $call xor $returns;
 	like($entry, qr/^Errors: \S/m, "$name: the docs list its errors");
 	my $kind = $call ? 'PROCEDURE' : 'FUNCTION';
-	$returns = $call ? '' : $returns eq 'rows' ? 'RETURNS SETOF record' : "RETURNS $returns";
+	$returns = $call ? '' : $returns eq 'rows' ? 'RETURNS SETOF record' : $returns eq 'row' ? 'RETURNS record' : "RETURNS $returns";
 	# of a set the columns are compared below
-	$arguments .= ($arguments ? ', ' : '') . 'OUT a int, OUT b int' if $returns =~ /SETOF/;
+	$arguments .= ($arguments ? ', ' : '') . 'OUT a int, OUT b int' if $returns =~ /record$/;
 	my (undef, undef, $error) = $node->psql('postgres',
 		"SET check_function_bodies = off; CREATE $kind doc.$name($arguments) $returns LANGUAGE plpgsql AS ''");
 	is($error, '', "$name: the docs have a signature") or next;
@@ -76,9 +76,9 @@ my @functions = split /\n/, $node->safe_psql('postgres', "$signatures $of_zklock
 same([ split /\n/, $node->safe_psql('postgres', "$signatures pronamespace = 'doc'::regnamespace") ], \@functions, 'functions and procedures');
 is(scalar(@declared), scalar(@functions), 'each has one entry');
 
-# What passes while a lock is lost: the first section, and two more
+# What passes while a lock is lost: the first section, and a few more
 my ($first) = $reference =~ /^## Functions\n(.*?)^## /ms;
-my ($more) = $reference =~ /\[the lock functions\]\(#functions\), ([^,]*),/ or die 'what passes while a lock is lost?';
+my ($more) = $reference =~ /\[the lock functions\]\(#functions\), (.*?),\swith\ssimple/s or die 'what passes while a lock is lost?';
 my ($exempt) = slurp_file("$root/src/backend/functions.h") =~ /^#define ZKL_LOCK_FUNCTIONS\(do\) (.*?)\n\n/ms;
 same([ $first =~ /^### (zk_\w+)$/mg, $more =~ /(zk_\w+)/g ], [ map { "zk_$_" } $exempt =~ /do\(zkl_(\w+)\)/g ],
 	'functions that pass while a lock is lost');

@@ -18,7 +18,7 @@ plan skip_all => 'an instrumented server has its own preloaded library' unless Z
 
 my $doc = dirname(__FILE__) . '/../../../doc';
 my %block = slurp_file("$doc/scheduled-jobs.md") =~ /^```sql (\w+)\n(.*?)^```$/msg;
-is(join(' ', sort keys %block), 'job server target', 'the blocks of the example');
+is(join(' ', sort keys %block), 'job schedule server state target', 'the blocks of the example');
 my $file = slurp_file("$doc/examples/pg_cron.sql");
 like($file, qr/\Q$block{$_}\E/, "pg_cron.sql has the block $_") foreach sort keys %block;
 
@@ -48,6 +48,7 @@ CREATE TABLE orders AS SELECT (current_date - day + time '12:00') AT TIME ZONE '
 GRANT SELECT ON orders TO billing;
 END
 	sql($servers[-1], $block{server} =~ s/host 'ledger\.example', dbname 'accounts'/host '$host', port '$port', dbname 'postgres'/r);
+	sql($servers[-1], $block{schedule}) if $name eq 'a';
 	$servers[-1]->safe_psql('postgres', $block{job}, extra_params => [ '-U', 'billing' ]);
 }
 
@@ -74,6 +75,7 @@ like($days, qr/^[234]$/, 'the nights within max_delay are billed');
 is("$rows $span", "$days $days", 'each once, without a gap');
 is($amounts, '{10}', 'from the local orders of that day');
 is(sql($ledger, q{SELECT (tick AT TIME ZONE 'Europe/Berlin')::date = (SELECT max(day) FROM entry) FROM zk_fence_remote}), 't', 'the target shows the last tick');
+like(sql($_, $block{state}), qr{^billing/nightly\|idle\|[^|]+\|[^|]+\|[ab]\|$}, 'zk_jobs shows the job on ' . $_->name) foreach @servers;
 like(slurp_file($ledger->logfile), qr/identity="billing" method=scram-sha-256/, 'billing has logged in with its password');
 
 $_->stop foreach @servers, $ledger;

@@ -1,0 +1,44 @@
+# The statements of doc/operations.md carry stored schedules over to a restored or an empty
+# coordinator: no finished or skipped tick runs, and no open one is lost.
+#
+# Either coordinator will do.
+
+use strict;
+use warnings;
+
+use PostgreSQL::Test::Utils;
+use Test::More;
+use ZkSchedules qw(job_server tick schedule_hourly run_due answer);
+use ZkTest;
+
+my %block = slurp_file('doc/operations.md') =~ /^```sql ([\w-]+)\n(.*?)^```$/msg;
+my $zk = coordinator(tick => 2000)->start;
+my $node = job_server('a', $zk);
+my ($t0, $t1, $t2) = map { tick($_) } 0 .. 2;
+
+sql($node, join ';', 'CREATE TABLE ran (job text, tick timestamptz)',
+	(map { schedule_hourly($_, q{max_delay => '36 h', timeout => '2 h'}) } qw(half new paused skipped)),
+	q{SELECT zk_job_pause('paused')}, "SELECT zk_job_skip('skipped', '$t1')", q{SELECT zk_job_schedule('later', '0 0 29 2 *', 'Europe/Berlin', 'no retry')});
+like(answer($node, run_due('half', "SELECT 1 / (\$1 = '$t0')::int")), qr/22012/, 'a job has done only its first tick');
+
+my $settings = q{SELECT name, state = 'paused', next_tick, schedule, time_zone, mode, max_delay, timeout, first_at FROM zk_jobs ORDER BY name};
+my $before = sql($node, $settings);
+sql($node, $block{'save-jobs'});
+
+# A restored coordinator can have another schedule, pause and skip.
+sql($node, q{SELECT zk_job_schedule('half', '@daily', first_at => now()), zk_job_pause('new'), zk_job_resume('paused'), zk_job_skip('new', now())});
+sql($node, $block{'restore-jobs'});
+is(sql($node, $settings), $before, 'the saved jobs replace other records');
+
+$node->append_conf('postgresql.conf', "zklock.root = '/rebuilt'");
+$node->restart;
+wait_for_lease($node);
+is(sql($node, $settings), '', 'another root has no jobs');
+sql($node, $block{'restore-jobs'});
+is(sql($node, $settings), $before, 'they are restored there');
+
+sql($node, run_due($_, "INSERT INTO ran VALUES ('$_', \$1)")) foreach qw(half later new paused skipped);
+is(sql($node, 'SELECT * FROM ran ORDER BY 1, 2'), "half|$t1\nhalf|$t2\nnew|$t0\nnew|$t1\nnew|$t2\nskipped|$t2", 'exactly the open ticks run');
+
+$node->stop;
+done_testing();
