@@ -5,7 +5,9 @@
 # A fourth job takes the same steps without the lock and the fence. The same check must reject it.
 #
 # JOBS_SECONDS (default 30) is the duration of the faults, and JOBS_SEED chooses them.
-# test/long/jobs runs this file for ten minutes.
+# JOBS_STORED=1 adds a job with a stored schedule in each mode. Those jobs have a timeout and are
+# paused at random, and their command always fails on server b. zk_jobs must agree with the ledger.
+# test/long/jobs runs this file for ten minutes, with those jobs.
 
 use strict;
 use warnings;
@@ -21,6 +23,7 @@ plan skip_all => 'an instrumented server has its own preloaded library' unless Z
 
 my $seconds = $ENV{JOBS_SECONDS} // 30;
 my $seed = $ENV{JOBS_SEED} // 1;
+my @stored = $ENV{JOBS_STORED} ? qw(stored-once stored-retry stored-target) : ();
 srand $seed;
 note "seed $seed, $seconds seconds";
 
@@ -31,6 +34,8 @@ my $ledger = start_ledger(<<'END');
 CREATE TABLE entry (job text, tick timestamptz, server text);
 CREATE TABLE guarded () INHERITS (entry);
 CREATE TRIGGER guard BEFORE INSERT ON guarded FOR EACH STATEMENT EXECUTE FUNCTION zk_fence_guard('target');
+CREATE TABLE guarded_stored () INHERITS (entry);
+CREATE TRIGGER guard BEFORE INSERT ON guarded_stored FOR EACH STATEMENT EXECUTE FUNCTION zk_fence_guard('stored-target');
 END
 my %ahead = (a => 5, b => 0, c => -5);
 my @servers;
@@ -49,6 +54,13 @@ END $$;
 -- Sometimes longer than a lease. Short for old ticks, so that a job can catch up.
 CREATE FUNCTION linger(tick timestamptz) RETURNS void
 	RETURN pg_sleep(random() * CASE WHEN clock_timestamp() > tick + interval '6 s' THEN 0.4 WHEN random() < 0.25 THEN 8 ELSE 1.5 END);
+CREATE PROCEDURE fail_on_b() LANGUAGE plpgsql AS $$
+BEGIN
+	IF current_setting('zklock.server_name') = 'b' THEN
+		PERFORM pg_sleep(random() / 2);
+		RAISE 'b always fails';
+	END IF;
+END $$;
 CREATE PROCEDURE run_unprotected(first_at timestamptz) LANGUAGE plpgsql AS $$
 DECLARE
 	due timestamptz;
@@ -76,6 +88,20 @@ my %call = (
 	unprotected => "CALL run_unprotected('$first_at Z')");
 my $count_locks = q{SELECT 'locks', count(*) FROM zk_locks WHERE pid = pg_backend_pid() AND state <> 'releasing'};
 
+my %stored_job = (
+	'stored-target' => [ 'target', q{$$CALL record('stored-target', $1, 'guarded_stored'); CALL fail_on_b(); SELECT linger($1)$$, 'ledger.zk_fence_remote'} ],
+	'stored-retry' => [ 'retry', q{$$CALL fail_on_b(); SELECT linger($1); CALL record('stored-retry', $1, 'entry'); COMMIT; SELECT pg_sleep(0.1)$$} ],
+	'stored-once' => [ 'no retry', q{$$CALL record('stored-once', $1, 'entry'); COMMIT; CALL fail_on_b(); SELECT linger($1)$$} ]);
+foreach my $job (@stored)
+{
+	my ($mode, $arguments) = @{ $stored_job{$job} };
+	$call{$job} = "CALL zk_job_run_due('$job', $arguments)";
+	sql($servers[0], "SELECT zk_job_schedule('$job', '2 seconds', 'UTC', '$mode', '1 day', timeout => '6 s', first_at => '$first_at Z')");
+	$servers[1]->psql('postgres', $call{$job}, stderr => \my $error);
+	is(sql($servers[2], "SELECT state, last_error FROM zk_jobs WHERE name = '$job'"), 'failing|b: P0001: b always fails', "$job: b makes the first attempt");
+}
+
+my $observer = ZkTest::Session->new($ledger);
 my (@clients, %count, @violations);
 foreach my $server ($servers[0], @servers)
 {
@@ -87,11 +113,41 @@ sub read_answer
 	my ($client, $answer) = @_;
 	my @errors = $answer =~ /ERROR:  (\w{5})/g;
 	$count{"error $_"}++ foreach @errors;
-	$count{$1}++ if $answer =~ /^(done|busy|not due)\|/m;
+	$count{$1}++ if $answer =~ /^(done|busy|not due|paused)\|/m;
 	push @violations, "$client->{job}: $answer"
 	  if $answer =~ /^locks\|[1-9]|^too late|WARNING:  \w+: job/m
 	  || (grep { $_ eq 'ZK001' } @errors) > 1
 	  || grep { /^(?:XX|42(?!501)|22|25|2D|0A|55000|ZK004)/ } @errors;
+	advance_operator($client, $answer) if $client->{steps} && !@errors;
+	return;
+}
+
+# An operator pauses a job, reads its row twice, and resumes it. A step is repeated until it succeeds.
+sub operator_of
+{
+	my ($job) = @_;
+	my $read = "SELECT 'step', state, last_started_at, coalesce(extract(epoch FROM last_tick), $first - 2) FROM zk_jobs WHERE name = '$job'";
+	my @steps = ("SELECT 'step', zk_job_pause('$job')", $read, $read, "SELECT 'step', zk_job_resume('$job')");
+	return { server => $servers[2], job => $job, steps => \@steps, step => 0, free_at => 0, not_before => time + rand 10 };
+}
+
+# No attempt starts during a pause. One that had started can still write the tick after last_tick.
+sub advance_operator
+{
+	my ($operator, $answer) = @_;
+	my ($row) = $answer =~ /^step\|(.*)$/m or return;
+	my ($job, $step) = @$operator{qw(job step)};
+	my ($state, $started, $last_tick) = split /\|/, $row;
+	@$operator{qw(started limit)} = ($started, $last_tick + 2) if $step == 1;
+	if ($step == 2)
+	{
+		my $later = $observer->query("SELECT count(*) FROM entry WHERE job = '$job' AND tick > to_timestamp($operator->{limit})");
+		push @violations, "$job: $row and $later later ticks in a pause that began with $operator->{started}"
+		  if $state ne 'paused' || $started ne $operator->{started} || $later > 0;
+		$count{pauses}++;
+	}
+	$operator->{step} = ($step + 1) % 4;
+	$operator->{not_before} = time + (0, rand(6), 0, 10 + rand(30))[$step];
 	return;
 }
 
@@ -106,13 +162,15 @@ sub drive
 		$client->{session} = undef if $client->{session}{ended};
 		$client->{free_at} = time + rand 0.5;
 	}
-	return if !$may_start || time < $client->{free_at};
+	return if !$may_start || time < $client->{free_at} || time < ($client->{not_before} // 0);
 	$client->{session} //= eval { ZkTest::Session->new($client->{server}) };
 	$client->{free_at} = time + 0.3;
-	$client->{session}->send($client->{sql} = "$call{ $client->{job} }; $count_locks") if $client->{session};
+	my $statement = $client->{steps} ? $client->{steps}[ $client->{step} ] : $call{ $client->{job} };
+	$client->{session}->send($client->{sql} = "$statement; $count_locks") if $client->{session};
 	return;
 }
 
+push @clients, map { operator_of($_) } @stored;
 begin_faults(servers => \@servers, clients => \@clients, count => \%count);
 while (time < $first + $seconds)
 {
@@ -127,10 +185,10 @@ make_room() if on_etcd();
 # The jobs catch up with the last tick of the run, and then stop.
 my $ticks = int($seconds / 2) + 1;
 my $last = $first + 2 * ($ticks - 1);
-my $observer = ZkTest::Session->new($ledger);
 my $caught_up = poll_until(
 	sub {
-		drive($_, 1) foreach @clients;
+		drive($_, !$_->{steps} || $_->{step} > 0) foreach @clients;
+		return 0 if grep { $_->{steps} && ($_->{step} > 0 || defined $_->{sql}) } @clients;
 		return $observer->query("SELECT count(DISTINCT job) FROM entry WHERE tick >= to_timestamp($last)") == keys %call;
 	},
 	90 + $seconds / 2);
@@ -152,13 +210,48 @@ END
 	return { missing => $missing, repeated => $repeated };
 }
 my %audit = map { $_ => audit($_) } sort keys %call;
-is_deeply($audit{target}, { missing => 0, repeated => 0 }, 'with a target, every tick ran exactly once');
-is($audit{retry}{missing}, 0, 'without a target, every tick ran at least once');
-is($audit{once}{repeated}, 0, 'with retry => false, no tick ran twice');
-cmp_ok($audit{once}{missing}, '<', $ticks / 2, 'and most ticks ran');
+foreach my $kind ('', @stored ? 'stored-' : ())
+{
+	is_deeply($audit{"${kind}target"}, { missing => 0, repeated => 0 }, "${kind}target: every tick ran exactly once");
+	is($audit{"${kind}retry"}{missing}, 0, "${kind}retry: every tick ran at least once");
+	is($audit{"${kind}once"}{repeated}, 0, "${kind}once: no tick ran twice");
+	cmp_ok($audit{"${kind}once"}{missing}, '<', $ticks / 2, "${kind}once: most ticks ran");
+}
 cmp_ok($audit{unprotected}{repeated}, '>', 0, 'without the lock and the fence, the check finds repeated ticks');
 is($observer->query("SELECT count(*) FROM entry WHERE mod(extract(epoch FROM tick) - $first, 2) <> 0"), 0, 'every row has a tick of the schedule');
 cmp_ok(scalar(grep { /^fault/ } keys %count), '>', 0, 'faults have struck');
+
+# A call in a pause runs nothing, but corrects last_tick.
+sub compare_with_ledger
+{
+	my ($job) = @_;
+	my $row = "FROM zk_jobs WHERE name = '$job'";
+	my $newest = "FROM ledger.entry WHERE job = '$job' ORDER BY tick DESC LIMIT 1";
+	is(sql($servers[0], "SELECT zk_job_pause('$job'); $call{$job}"), "t\npaused|", "$job: a last pause");
+
+	# Without a target, the row of an interrupted attempt precedes its tick record (retry) or is missing (once).
+	my $difference = { 'stored-target' => qr/^0\|$/, 'stored-retry' => qr/^(?:0|-2)\|$/, 'stored-once' => qr/^\d+\|$/ };
+	like(sql($_, "SELECT extract(epoch FROM last_tick - (SELECT tick $newest))::int, running_tick $row"),
+		$difference->{$job}, "$job: last_tick agrees with the ledger on " . $_->name) foreach @servers;
+
+	# Server a may have to yield to the others.
+	sql($servers[0], "SELECT zk_job_resume('$job')");
+	my $succeeds = sub {
+		my $outcome = ($servers[0]->psql('postgres', $call{$job}))[1];
+		$_->psql('postgres', $call{$job}, stderr => \my $error) foreach $outcome =~ /^busy/ ? @servers[ 1, 2 ] : ();
+		return $outcome =~ /^done/;
+	};
+	ok(defined poll_until($succeeds, $PostgreSQL::Test::Utils::timeout_default), "$job: a runs a further tick");
+	is(sql($_, "SELECT state, failures, running_tick, last_tick, next_tick, last_caller $row"),
+		sql($_, "SELECT 'idle', 0, NULL, tick, tick + '2 s', 'a' $newest"), "$job: then the whole row agrees on " . $_->name) foreach @servers;
+	return;
+}
+compare_with_ledger($_) foreach @stored;
+if (@stored)
+{
+	is($observer->query(q{SELECT count(*) FROM entry WHERE server = 'b' AND job IN ('stored-target', 'stored-retry')}), 0, 'b has completed no tick');
+	cmp_ok($count{pauses}, '>', 0, 'jobs were paused');
+}
 note 'rows by server: ' . $observer->query(q{SELECT server, count(*) FROM entry WHERE job <> 'unprotected' GROUP BY 1 ORDER BY 1}) =~ s/\n/, /gr;
 note join ', ', map { "$_: $count{$_}" } sort keys %count;
 
