@@ -34,6 +34,7 @@ my @sections = (
 	thousand => '1,000 waiters on one lock, on two servers',
 	held => '8,000 locks held: heartbeats, latency, memory',
 	growth => 'CPU time for ten times as many locks or fenced resources',
+	jobs => 'zk_jobs with 100 and 1,000 jobs',
 	instructions => 'instructions added to statements that use no lock',
 	token => 'zk_fencing_token in a loop',
 	guard => 'the guard at a table',

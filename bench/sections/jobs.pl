@@ -1,0 +1,52 @@
+# jobs - the time of zk_jobs for 100 and for 1,000 jobs
+#
+# Copyright (c) 2026, zklock developers
+
+use strict;
+use warnings;
+
+use Time::HiRes qw(time);
+
+use BenchMeasure;
+use BenchPage;
+use BenchRuns;
+use BenchServer;
+
+use constant LISTINGS => 10;
+
+# Store or remove jobs until there are $count, and return the milliseconds of one listing.
+sub list_jobs
+{
+	my ($server, $count) = @_;
+	$server->query(<<"END");
+SELECT count(zk_job_unschedule(name)) FROM zk_jobs WHERE split_part(name, '/', 2)::int > $count;
+SELECT count(zk_job_schedule('job/' || i, '0 2 * * mon-fri', 'Europe/Berlin'))
+FROM generate_series(1 + (SELECT count(*) FROM zk_jobs), $count) i
+END
+	my $start = time;
+	foreach (1 .. LISTINGS)
+	{
+		my $rows = $server->query('SELECT count(*) FROM zk_jobs');
+		die "zk_jobs has $rows of $count jobs" if $rows != $count;
+	}
+	return { ms => 1000 * (time - $start) / LISTINGS };
+}
+
+sub section_jobs
+{
+	foreach my $kind (@coordinators)
+	{
+		stage('jobs', $kind);
+		my $server = BenchServer->new('a', coordinator => ensemble($kind, 1));
+		my $r = take_turns($runs,
+			large => sub { return list_jobs($server, 1000) },
+			small => sub { return list_jobs($server, 100) });
+		$server->query('SELECT count(zk_job_unschedule(name)) FROM zk_jobs');
+		$server->stop;
+		goal("$kind: `zk_jobs` with 1,000 idle jobs, compared with 100",
+			sprintf('%.1f ms, a tenth %.1f ms', $r->{large}{ms}, $r->{small}{ms}), [ ratios($r, 'large', 'small', 'ms') ], '<=', 15);
+	}
+	return;
+}
+
+1;
