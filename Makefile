@@ -56,7 +56,7 @@ libs_etcd = -lnghttp2 -lprotobuf-c -lssl -lcrypto -pthread
 # What a library has of common/, beside zklock.so: all that is pure.
 pure = $(addprefix common/,contender.c events.c hosts.c lockname.c nodedata.c readfile.c resolve.c slew.c)
 objs_run = $(call objects_of,run)
-libs_run = $(libpq)
+libs_run = $(libpq) -pthread
 
 EXTENSION = zklock
 # The control file is the only place that holds the version.
@@ -197,12 +197,19 @@ zklock-run: $(objs_run)
 $(objs_run): override CPPFLAGS += -I$(libpq_srcdir)
 $(objs_run): $(call files_in,$(srcdir)/src/run,*.h) $(srcdir)/src/common/clock.h | check-parts
 
+# Debian and Red Hat keep PostgreSQL's programs off the PATH. There, zklock-run gets a link in LINKDIR,
+# unless that name is taken. A package, which sets DESTDIR, makes its own link.
+LINKDIR ?= $(if $(DESTDIR),,$(if $(filter /usr/lib/postgresql/% /usr/pgsql-%,$(bindir)),/usr/local/bin))
+run_link = $(LINKDIR)/zklock-run
+
 install-run: all
 	$(MKDIR_P) '$(DESTDIR)$(bindir)' '$(DESTDIR)$(mandir)/man1'
 	$(INSTALL_PROGRAM) zklock-run '$(DESTDIR)$(bindir)/'
 	$(INSTALL_DATA) $(srcdir)/src/run/zklock-run.1 '$(DESTDIR)$(mandir)/man1/'
+	$(if $(LINKDIR),[ -e '$(run_link)' ] || [ ! -w '$(LINKDIR)' ] || ln -sf '$(DESTDIR)$(bindir)/zklock-run' '$(run_link)')
 uninstall: uninstall-run
 uninstall-run:
+	$(if $(LINKDIR),[ "$$(readlink '$(run_link)')" != '$(DESTDIR)$(bindir)/zklock-run' ] || rm -f '$(run_link)')
 	rm -f '$(DESTDIR)$(bindir)/zklock-run' '$(DESTDIR)$(mandir)/man1/zklock-run.1'
 .PHONY: install-run uninstall-run
 

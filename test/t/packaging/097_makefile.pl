@@ -81,6 +81,18 @@ foreach my $build (@builds)
 	is(products($dir), '', "$what: make clean needs no library") or diag $output;
 }
 
+# The link that puts zklock-run on the PATH
+my ($build, $root, $links) = map { PostgreSQL::Test::Utils::tempdir_short() } 1 .. 3;
+my @places = ("DESTDIR=$root", "LINKDIR=$links");
+make($build, [], '-j4', 'install', @places);
+ok(-l "$links/zklock-run" && -f "$links/zklock-run", 'make install links zklock-run');
+make($build, [], 'uninstall', @places);
+ok(!-l "$links/zklock-run", 'make uninstall removes the link');
+write_file("$links/zklock-run", 'another');
+make($build, [], $_, @places) foreach qw(install uninstall);
+is(slurp_file("$links/zklock-run"), 'another', 'both leave another file of that name alone');
+like((make($build, [], '-n', 'install', 'bindir=/usr/lib/postgresql/15/bin'))[1], qr{ln -sf .* '/usr/local/bin/zklock-run'}, 'the default on Debian');
+
 my @failures = (
 	[ [qw(etcd zookeeper)], [], qr/no coordinator: install libnghttp2-dev .* for etcd, or libzookeeper-mt-dev for ZooKeeper/ ],
 	[ ['etcd'], ['WITH_ZOOKEEPER=no'], qr/no coordinator/ ],
