@@ -15,33 +15,14 @@
 #include <stdio.h>
 #include <string.h>
 
-#include <libpq-fe.h>
-
 #include "run/connection.h"
 #include "run/report.h"
 #include "run/timing.h"
 
-/* How long a statement may take beyond its own timeout, up to the grant. */
-#define REPLY_TIMEOUT	ZKL_MS(10000)
-
 /* $1 is the name. Exact argument types keep overloads from being chosen. */
 #define CALL_IS_HELD	"zk_lock_is_held($1::pg_catalog.text)"
 #define CALL_RELEASE	"zk_lock_release($1::pg_catalog.text, NULL::pg_catalog.text)"
-#define CALL_TRY		"zk_lock_try_acquire($1::pg_catalog.text, 'exclusive'::pg_catalog.text)"
-#define CALL_WAIT(timeout) \
-	"zk_lock_wait($1::pg_catalog.text, 'exclusive'::pg_catalog.text, " timeout "::pg_catalog.interval, NULL::pg_catalog.int8)"
-
-struct Connection
-{
-	const Options *options;
-	PGconn	   *pg;
-	char		schema[256];	/* of the extension, quoted */
-	char		token[32];
-	bool		in_flight;		/* a statement has not completed */
-	PGresult   *result;			/* of the last statement, or NULL */
-	ZklTime		sent_at;		/* of the last statement */
-	ZklTime		confirmed_at;
-};
+#define CALL_JOB_END(error) "zk_job_end($1::pg_catalog.text, " error "::pg_catalog.text)"
 
 /* Sends a statement with up to two parameters. A failure leaves no result. */
 static void
@@ -56,11 +37,10 @@ send_statement(Connection *connection, const char *sql, const char *first, const
 											  NULL, values, NULL, NULL, 0);
 }
 
-/* Sends a call of one of the extension's routines for the lock. */
-static void
-send_call(Connection *connection, const char *verb, const char *call, const char *second)
+void
+connection_send_call(Connection *connection, const char *verb, const char *call, const char *second)
 {
-	char		sql[512];
+	char		sql[1024];
 
 	snprintf(sql, sizeof(sql), "%s %s.%s", verb, connection->schema, call);
 	send_statement(connection, sql, connection->options->name, second);
@@ -87,9 +67,8 @@ receive(Connection *connection)
 		connection->in_flight = false;
 }
 
-/* Whether the last statement has completed with one row. */
-static bool
-succeeded(const Connection *connection)
+bool
+connection_succeeded(const Connection *connection)
 {
 	return !connection->in_flight && PQresultStatus(connection->result) == PGRES_TUPLES_OK &&
 		PQntuples(connection->result) == 1;
@@ -98,21 +77,19 @@ succeeded(const Connection *connection)
 static bool
 returned_true(const Connection *connection)
 {
-	return succeeded(connection) && strcmp(PQgetvalue(connection->result, 0, 0), "t") == 0;
+	return connection_succeeded(connection) && strcmp(PQgetvalue(connection->result, 0, 0), "t") == 0;
 }
 
-/* Whether the SQLSTATE of the last statement begins with the prefix. */
-static bool
-failed_with(const Connection *connection, const char *prefix)
+bool
+connection_failed_with(const Connection *connection, const char *prefix)
 {
 	const char *code = PQresultErrorField(connection->result, PG_DIAG_SQLSTATE);
 
-	return code != NULL && strncmp(code, prefix, strlen(prefix)) == 0;
+	return !connection->in_flight && code != NULL && strncmp(code, prefix, strlen(prefix)) == 0;
 }
 
-/* Waits for the statement in flight, and returns whether it succeeded. */
-static bool
-await_reply(Connection *connection, ZklTime until)
+bool
+connection_await(Connection *connection, ZklTime until)
 {
 	while (connection->in_flight)
 	{
@@ -120,52 +97,45 @@ await_reply(Connection *connection, ZklTime until)
 
 		(void) poll(&socket, 1, poll_timeout(until));
 		receive(connection);
-		if (zkl_now() >= until)
+		if (zkl_now() >= until || connection->notified)
 			break;
 	}
-	return succeeded(connection);
+	return connection_succeeded(connection);
 }
 
-/* Reports why the last statement before the grant failed, and exits. */
-static _Noreturn void
-fail(Connection *connection)
+const char *
+connection_error(const Connection *connection)
 {
-	int			status = STATUS_UNAVAILABLE;
-
-	if (failed_with(connection, "55P03"))
-		status = STATUS_TAKEN;
-	else if (failed_with(connection, "42501"))
-		status = STATUS_DENIED;
-	else if (failed_with(connection, "22"))
-		status = STATUS_USAGE;
-
-	if (status != STATUS_TAKEN || !report_quiet)
-		report("could not acquire lock \"%s\": %s", connection->options->name,
-			   connection->in_flight ? "the server does not reply" : PQerrorMessage(connection->pg));
-	if (status == STATUS_DENIED)
-		report("a superuser can grant the privileges with %s.zk_grant(ROLE, 'job')", connection->schema);
-	PQfinish(connection->pg);
-	exit(status);
+	return connection->in_flight ? "the server does not reply" : PQerrorMessage(connection->pg);
 }
 
+/* A job is silent until its attempt has started. */
 static void
-report_notice(void *argument, const char *message)
+receive_notice(void *argument, const PGresult * notice)
 {
-	if (!report_quiet || strncmp(message, "NOTICE:", strlen("NOTICE:")) != 0)
-		report("%s", message);
+	Connection *connection = argument;
+	const char *severity = PQresultErrorField(notice, PG_DIAG_SEVERITY_NONLOCALIZED);
+	bool		is_notice = severity != NULL && strcmp(severity, "NOTICE") == 0;
+
+	if (is_notice && connection->ends_at_notice)
+		connection->notified = true;
+	else if (!(is_notice && report_quiet) && !(connection->options->job && connection->confirmed_at == 0))
+		report("%s", PQresultErrorMessage(notice));
 }
 
 static PGconn *
-connect_to_server(const char *conninfo)
+connect_to_server(const Options *options, const Hosts *hosts)
 {
 	/*
 	 * The connection string overrides what precedes dbname. Keepalives end a
 	 * wait for the lock behind a partition. The name is UTF-8 in every
 	 * locale, so that cron and a login shell mean the same lock.
 	 */
+	char	   *lists[] = {hosts_remaining(hosts, LIST_HOST), hosts_remaining(hosts, LIST_HOSTADDR), hosts_remaining(hosts, LIST_PORT)};
 	const char *keywords[] = {"fallback_application_name", "keepalives_idle", "keepalives_interval",
-	"keepalives_count", "dbname", "client_encoding", NULL};
-	const char *values[] = {"zklock-run", "30", "10", "3", conninfo, "UTF8", NULL};
+	"keepalives_count", "host", "port", "user", "dbname", "client_encoding", "host", "hostaddr", "port", NULL};
+	const char *values[] = {"zklock-run", "30", "10",
+	"3", options->host, options->port, options->user, options->conninfo, "UTF8", lists[0], lists[1], lists[2], NULL};
 	bool		default_timeout = getenv("PGCONNECT_TIMEOUT") == NULL;
 	PGconn	   *pg;
 
@@ -175,11 +145,42 @@ connect_to_server(const char *conninfo)
 	pg = PQconnectdbParams(keywords, values, true);
 	if (default_timeout)
 		unsetenv("PGCONNECT_TIMEOUT");
-
-	if (PQstatus(pg) != CONNECTION_OK)
-		report_fatal(STATUS_UNAVAILABLE, "%s", PQerrorMessage(pg));
-	PQsetNoticeProcessor(pg, report_notice, NULL);
+	for (int i = 0; i < HOST_LISTS; i++)
+		free(lists[i]);
 	return pg;
+}
+
+Connection *
+connection_open(const Options *options, Hosts *hosts)
+{
+	Connection *connection;
+	PGconn	   *pg;
+
+	if (hosts->count > 0 && hosts->excluded_count == hosts->count)
+		return NULL;
+	pg = connect_to_server(options, hosts);
+	if (PQstatus(pg) != CONNECTION_OK)
+	{
+		if (hosts->excluded_count == 0)
+			report_fatal(STATUS_UNAVAILABLE, "%s", PQerrorMessage(pg));
+		PQfinish(pg);
+		return NULL;
+	}
+	if (hosts->count == 0)
+		hosts_read(hosts, pg);
+	connection = check_allocation(calloc(1, sizeof(Connection)));
+	connection->options = options;
+	connection->pg = pg;
+	PQsetNoticeReceiver(pg, receive_notice, connection);
+	return connection;
+}
+
+void
+connection_free(Connection *connection)
+{
+	PQclear(connection->result);
+	PQfinish(connection->pg);
+	free(connection);
 }
 
 /*
@@ -187,8 +188,8 @@ connect_to_server(const char *conninfo)
  * the lock of a wrapper that is stopped or partitioned, after its command has
  * been killed.
  */
-static void
-configure_session(Connection *connection)
+static bool
+configure_session(Connection *connection, bool needs_notices)
 {
 	char		idle_ms[32];
 
@@ -196,14 +197,14 @@ configure_session(Connection *connection)
 	send_statement(connection,
 				   "SELECT pg_catalog.count(pg_catalog.set_config(name, value, false)) "
 				   "FROM (VALUES ('idle_session_timeout', $1::pg_catalog.text), ('statement_timeout', '0'), "
-				   "('lock_timeout', '0'), ('transaction_timeout', '0'), ('zklock.acquire_timeout', '0')) v (name, value) "
-				   "WHERE pg_catalog.current_setting(name, true) IS NOT NULL",
-				   idle_ms, NULL);
-	if (!await_reply(connection, zkl_now() + REPLY_TIMEOUT))
-		fail(connection);
+				   "('lock_timeout', '0'), ('transaction_timeout', '0'), ('zklock.acquire_timeout', '0'), "
+				   "('client_min_messages', $2::pg_catalog.text)) v (name, value) "
+				   "WHERE pg_catalog.current_setting(name, true) IS NOT NULL AND value OPERATOR(pg_catalog.<>) ''",
+				   idle_ms, needs_notices ? "notice" : "");
+	return connection_await(connection, zkl_now() + REPLY_TIMEOUT);
 }
 
-static void
+static bool
 find_schema(Connection *connection)
 {
 	send_statement(connection,
@@ -212,94 +213,33 @@ find_schema(Connection *connection)
 				   "JOIN pg_catalog.pg_namespace n ON n.oid OPERATOR(pg_catalog.=) e.extnamespace "
 				   "WHERE e.extname OPERATOR(pg_catalog.=) 'zklock')",
 				   NULL, NULL);
-	if (!await_reply(connection, zkl_now() + REPLY_TIMEOUT))
-		fail(connection);
+	if (!connection_await(connection, zkl_now() + REPLY_TIMEOUT))
+		return false;
 	if (PQgetisnull(connection->result, 0, 0))
 		report_fatal(STATUS_UNAVAILABLE, "extension \"zklock\" is not installed in database \"%s\"",
 					 PQdb(connection->pg));
 	snprintf(connection->schema, sizeof(connection->schema), "%s", PQgetvalue(connection->result, 0, 0));
+	return true;
 }
 
 /* Holds stack, so a backend that has the lock would grant it a second time. */
-static void
+static bool
 refuse_shared_backend(Connection *connection)
 {
-	send_call(connection, "SELECT", CALL_IS_HELD, NULL);
-	if (!await_reply(connection, zkl_now() + REPLY_TIMEOUT))
-		fail(connection);
+	connection_send_call(connection, "SELECT", CALL_IS_HELD, NULL);
+	if (!connection_await(connection, zkl_now() + REPLY_TIMEOUT))
+		return false;
 	if (returned_true(connection))
 		report_fatal(STATUS_UNAVAILABLE,
 					 "the new connection already holds lock \"%s\": connect directly, or through a pooler in session mode",
 					 connection->options->name);
+	return true;
 }
 
-Connection *
-connection_open(const Options *options)
+bool
+connection_prepare(Connection *connection, bool needs_notices)
 {
-	Connection *connection = calloc(1, sizeof(Connection));
-
-	if (connection == NULL)
-		report_fatal(STATUS_SYSTEM, "out of memory");
-	connection->options = options;
-	connection->pg = connect_to_server(options->conninfo);
-	configure_session(connection);
-	find_schema(connection);
-	refuse_shared_backend(connection);
-	return connection;
-}
-
-/* Waits in a procedure, which holds no snapshot. Exits on failure. */
-static void
-wait_for_lock(Connection *connection, ZklTime started_at)
-{
-	ZklTime		timeout = connection->options->timeout;
-	ZklTime		left = started_at + timeout - zkl_now();
-	char		interval[40];
-
-	if (timeout == WAIT_FOREVER)
-		send_call(connection, "CALL", CALL_WAIT("NULL"), NULL);
-	else
-	{
-		snprintf(interval, sizeof(interval), "%" PRId64 " ms", left < 1000 ? 1 : left / 1000);
-		send_call(connection, "CALL", CALL_WAIT("$2"), interval);
-	}
-	if (!await_reply(connection, timeout == WAIT_FOREVER ? TIME_NEVER : started_at + timeout + REPLY_TIMEOUT))
-		fail(connection);
-}
-
-const char *
-connection_acquire(Connection *connection)
-{
-	const Options *options = connection->options;
-	ZklTime		started_at = zkl_now();
-
-	send_call(connection, "SELECT", CALL_TRY, NULL);
-	if (!await_reply(connection, started_at + REPLY_TIMEOUT))
-	{
-		if (options->timeout == 0 || connection->in_flight || !failed_with(connection, "ZK003"))
-			fail(connection);
-		report_progress("waiting for the coordinator, to acquire lock \"%s\"", options->name);
-		wait_for_lock(connection, started_at);
-	}
-	else if (PQgetisnull(connection->result, 0, 0))
-	{
-		if (options->timeout == 0)
-		{
-			report_progress("lock \"%s\" is taken", options->name);
-			PQfinish(connection->pg);
-			exit(STATUS_TAKEN);
-		}
-		report_progress("waiting for lock \"%s\", which is taken", options->name);
-		wait_for_lock(connection, started_at);
-	}
-	snprintf(connection->token, sizeof(connection->token), "%s", PQgetvalue(connection->result, 0, 0));
-
-	/*
-	 * This only schedules the first check. The command starts after a check
-	 * that was sent a grace period later.
-	 */
-	connection->confirmed_at = zkl_now();
-	return connection->token;
+	return configure_session(connection, needs_notices) && find_schema(connection) && refuse_shared_backend(connection);
 }
 
 const char *
@@ -313,7 +253,7 @@ connection_check(Connection *connection)
 		return "the connection to the server was closed";
 	if (was_in_flight && !connection->in_flight)
 	{
-		if (!succeeded(connection))
+		if (!connection_succeeded(connection))
 			return PQerrorMessage(connection->pg);
 		if (!returned_true(connection))
 			return "the server no longer confirms it";
@@ -324,7 +264,7 @@ connection_check(Connection *connection)
 
 	if (zkl_now() >= time_of_check(connection->confirmed_at, grace))
 	{
-		send_call(connection, "SELECT", CALL_IS_HELD, NULL);
+		connection_send_call(connection, "SELECT", CALL_IS_HELD, NULL);
 		if (!connection->in_flight)
 			return PQerrorMessage(connection->pg);
 	}
@@ -346,27 +286,41 @@ connection_next_event(const Connection *connection)
 	return connection->in_flight ? connection->sent_at + grace : time_of_check(connection->confirmed_at, grace);
 }
 
-ZklTime
-connection_confirmed_at(const Connection *connection)
+/* Ends the attempt. After ZK003 its result is unknown, and the call can be repeated. */
+static bool
+end_job(Connection *connection, const char *error)
 {
-	return connection->confirmed_at;
+	ZklTime		until = zkl_now() + REPLY_TIMEOUT;
+
+	for (;;)
+	{
+		connection_send_call(connection, "SELECT", error != NULL ? CALL_JOB_END("$2") : CALL_JOB_END("NULL"), error);
+		if (connection_await(connection, until))
+			return true;
+		if (!connection_failed_with(connection, "ZK003") || zkl_now() >= until)
+			break;
+		(void) poll(NULL, 0, poll_timeout(until));
+	}
+	report("could not end job \"%s\": %s", connection->options->name, connection_error(connection));
+	return false;
 }
 
 bool
-connection_close(Connection *connection)
+connection_close(Connection *connection, const char *error)
 {
-	ZklTime		until = zkl_now() + connection->options->grace / 2;
+	bool		job = connection->options->job;
+	ZklTime		until = zkl_now() + (job ? REPLY_TIMEOUT : connection->options->grace / 2);
 	bool		held = false;
 
-	(void) await_reply(connection, until);
-	if (!connection->in_flight)
+	(void) connection_await(connection, until);
+	if (!connection->in_flight && job)
+		held = PQstatus(connection->pg) == CONNECTION_OK && end_job(connection, error);
+	else if (!connection->in_flight)
 	{
 		/* After a loss, the server's warning gives the cause. */
-		send_call(connection, "SELECT", CALL_RELEASE, NULL);
-		held = await_reply(connection, until) && returned_true(connection);
+		connection_send_call(connection, "SELECT", CALL_RELEASE, NULL);
+		held = connection_await(connection, until) && returned_true(connection);
 	}
-	PQclear(connection->result);
-	PQfinish(connection->pg);
-	free(connection);
+	connection_free(connection);
 	return held;
 }

@@ -12,15 +12,55 @@
 
 #include <stdbool.h>
 
+#include <libpq-fe.h>
+
+#include "run/hosts.h"
 #include "run/options.h"
 
-typedef struct Connection Connection;
+/* How long a statement may take beyond its own timeout. Checks have other limits. */
+#define REPLY_TIMEOUT	ZKL_MS(10000)
 
-/* Connects and prepares the session. Exits on failure. */
-extern Connection *connection_open(const Options *options);
+typedef struct Connection
+{
+	const Options *options;
+	PGconn	   *pg;
+	char		schema[256];	/* of the extension, quoted */
+	bool		in_flight;		/* a statement has not completed */
+	PGresult   *result;			/* of the last statement, or NULL */
+	ZklTime		sent_at;		/* of the last statement */
+	ZklTime		confirmed_at;	/* when the last successful check was sent
+								 * (see timing.h); 0 until the grant */
+	bool		ends_at_notice; /* a NOTICE ends connection_await() */
+	bool		notified;		/* that has happened */
+} Connection;
 
-/* Acquires the lock and returns its token as text. Exits on failure. */
-extern const char *connection_acquire(Connection *connection);
+/*
+ * Connects to one of the hosts that are not excluded. Returns NULL if none of them is left or
+ * accepts the connection, but exits instead if no host is excluded.
+ */
+extern Connection *connection_open(const Options *options, Hosts *hosts);
+extern void connection_free(Connection *connection);
+
+/*
+ * Prepares the session. Returns false if a statement fails, and exits if the session is unsuitable.
+ * "needs_notices" overrides the role's client_min_messages.
+ */
+extern bool connection_prepare(Connection *connection, bool needs_notices);
+
+/* Sends "verb schema.call". $1 is the lock's name, and $2 is "second" unless that is NULL. */
+extern void connection_send_call(Connection *connection, const char *verb, const char *call, const char *second);
+
+/* Waits for the statement in flight, and returns whether it succeeded. */
+extern bool connection_await(Connection *connection, ZklTime until);
+
+/* Whether the last statement has completed with one row. */
+extern bool connection_succeeded(const Connection *connection);
+
+/* Whether the last statement has completed with a SQLSTATE that begins with the prefix. */
+extern bool connection_failed_with(const Connection *connection, const char *prefix);
+
+/* Why the last statement has not succeeded. */
+extern const char *connection_error(const Connection *connection);
 
 /*
  * Reads the reply to a check, and sends the next check when it is due. Does
@@ -31,13 +71,10 @@ extern const char *connection_check(Connection *connection);
 extern int	connection_socket(const Connection *connection);
 extern ZklTime connection_next_event(const Connection *connection);
 
-/* When the last successful check was sent; see timing.h. */
-extern ZklTime connection_confirmed_at(const Connection *connection);
-
 /*
- * Releases the lock and closes the connection, within half a grace period.
- * Returns whether the server confirmed that the lock was held until then.
+ * Releases the lock and frees the connection. A job's attempt fails with "error", or is done if that
+ * is NULL. Returns whether the server confirmed that the lock was held until then.
  */
-extern bool connection_close(Connection *connection);
+extern bool connection_close(Connection *connection, const char *error);
 
 #endif							/* ZKL_RUN_CONNECTION_H */

@@ -15,13 +15,16 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <poll.h>
+#include <stdio.h>
 #include <string.h>
+#include <sys/prctl.h>
 #include <sys/signalfd.h>
-#include <sys/socket.h>
 #include <unistd.h>
 
 #include "run/connection.h"
+#include "run/descendants.h"
 #include "run/report.h"
+#include "run/request.h"
 #include "run/timing.h"
 #include "run/watchdog.h"
 
@@ -94,7 +97,7 @@ wait_grace_period(const Options *options, Connection *connection)
 
 	report_progress("acquired lock \"%s\"; waiting %g s for a previous holder's command to end",
 					options->name, (double) options->grace / 1e6);
-	while (connection_confirmed_at(connection) < until)
+	while (connection->confirmed_at < until)
 	{
 		struct pollfd socket = {.fd = connection_socket(connection), .events = POLLIN};
 		const char *loss;
@@ -104,7 +107,7 @@ wait_grace_period(const Options *options, Connection *connection)
 		if (loss != NULL)
 		{
 			report("lock \"%s\" was lost before the command started: %s", options->name, loss);
-			(void) connection_close(connection);
+			(void) connection_close(connection, "the lock was lost before the command started");
 			exit(STATUS_LOST);
 		}
 	}
@@ -149,13 +152,13 @@ check_lock(Wrapper *wrapper)
 
 	if (loss != NULL)
 	{
-		shutdown(wrapper->watchdog, SHUT_WR);
+		message_send(wrapper->watchdog, MESSAGE_LOST, 0);
 		wrapper->lost = true;
 		report("lock \"%s\" is lost: %s", wrapper->options->name, loss);
 	}
-	else if (connection_confirmed_at(wrapper->connection) > wrapper->confirmed_at)
+	else if (wrapper->connection->confirmed_at > wrapper->confirmed_at)
 	{
-		wrapper->confirmed_at = connection_confirmed_at(wrapper->connection);
+		wrapper->confirmed_at = wrapper->connection->confirmed_at;
 		message_send(wrapper->watchdog, MESSAGE_CONFIRMED, wrapper->confirmed_at);
 	}
 }
@@ -190,6 +193,8 @@ supervise(Wrapper *wrapper, Message *message)
 				wrapper->group = (pid_t) message->value;
 			else if (message->kind == MESSAGE_LINGERING)
 				report_progress("the command has exited; waiting for the rest of process group %d", (int) wrapper->group);
+			else if (message->kind == MESSAGE_REFUSED)
+				report("could not signal process %d of the command: %s", (int) message->value, strerror(EPERM));
 			else if (message->kind == MESSAGE_INTERRUPTED)
 			{
 				wrapper->interrupted = true;
@@ -221,39 +226,90 @@ propagate_ctrl_c(const Wrapper *wrapper)
 	sigprocmask(SIG_UNBLOCK, &sigint, NULL);
 }
 
+/*
+ * Kills the command after the watchdog's death, which has made the wrapper
+ * the parent of what is left. Children from before "since" are the caller's.
+ * Returns whether all processes have ended.
+ */
+static bool
+kill_command(const Wrapper *wrapper, ZklTime since)
+{
+	ZklTime		until = zkl_now() + KILL_TIMEOUT;
+	Signalled	killed;
+
+	if (wrapper->group > 0)
+		kill(-wrapper->group, SIGKILL);
+	while ((killed = signal_descendants(SIGKILL, 0, since)).count > 0 && zkl_now() < until)
+		(void) poll(NULL, 0, poll_timeout(zkl_now() + KILL_PERIOD));
+	return killed.count == 0 && killed.refused == 0;
+}
+
+/*
+ * Waits for a slow reader of standard error. SIGTERM ends that wait, unless it
+ * was sent earlier and so meant the command.
+ */
+static void
+flush_messages(int signals)
+{
+	struct signalfd_siginfo info;
+	sigset_t	sigterm;
+
+	while (read(signals, &info, sizeof(info)) > 0)
+		continue;
+	sigemptyset(&sigterm);
+	sigaddset(&sigterm, SIGTERM);
+	sigprocmask(SIG_UNBLOCK, &sigterm, NULL);
+	report_end_queue();
+}
+
+/* Returns why a job's attempt has failed, or NULL if it is done. */
+static const char *
+describe_failure(const Wrapper *wrapper, const Message *outcome)
+{
+	static char text[64];
+
+	if (wrapper->lost || outcome->kind == MESSAGE_STOPPED || outcome->value < 0)
+		return "the command was stopped, because the lock could not be confirmed";
+	if (outcome->kind == MESSAGE_FINISHED && outcome->value == 0)
+		return NULL;
+	snprintf(text, sizeof(text), "exit status %d%s", (int) outcome->value,
+			 outcome->kind == MESSAGE_SURVIVED ? "; a process could not be killed" : "");
+	return text;
+}
+
 /* Runs the command, releases the lock, and returns the exit status. */
 static int
 run_command(const Options *options, Connection *connection, const sigset_t *command_mask)
 {
-	Wrapper		wrapper = {.options = options, .connection = connection};
+	Wrapper		wrapper = {.options = options, .connection = connection, .confirmed_at = connection->confirmed_at};
+	ZklTime		before_watchdog = zkl_now() - options->grace / 2;
 	Message		outcome;
 	bool		watched;
 	bool		held;
 
-	wrapper.confirmed_at = connection_confirmed_at(connection);
 	wrapper.signals = intercept_signals();
-	wrapper.watchdog = watchdog_start(options, wrapper.confirmed_at, command_mask);
+	prctl(PR_SET_CHILD_SUBREAPER, 1);
+	wrapper.watchdog = watchdog_start(options, connection_socket(connection), wrapper.confirmed_at, command_mask);
 	watched = supervise(&wrapper, &outcome);
-	if (!watched && wrapper.group > 0)
-		kill(-wrapper.group, SIGKILL);
-	held = connection_close(connection) && !wrapper.lost;
-
 	if (!watched)
+		outcome.kind = kill_command(&wrapper, before_watchdog) ? MESSAGE_STOPPED : MESSAGE_SURVIVED;
+	held = connection_close(connection, watched ? describe_failure(&wrapper, &outcome) : "the watchdog has died") && !wrapper.lost;
+
+	if (outcome.kind == MESSAGE_SURVIVED)
+		report(SURVIVED_MESSAGE, options->name);
+	else if (!watched)
 		report("the watchdog has died; the command was killed");
-	else if (outcome.kind == MESSAGE_SURVIVED)
-		report("process group %d could not be killed, and runs without lock \"%s\"", (int) wrapper.group, options->name);
 	else if (outcome.kind == MESSAGE_STOPPED)
 		report("lock \"%s\" could not be confirmed; the command was %s", options->name,
 			   wrapper.group > 0 ? "terminated" : "not started");
 	else if (!held)
 		report("the command exited with status %d, but lock \"%s\" could not be confirmed until then",
 			   (int) outcome.value, options->name);
-	else
-	{
-		propagate_ctrl_c(&wrapper);
-		return (int) outcome.value;
-	}
-	return STATUS_LOST;
+	flush_messages(wrapper.signals);
+	if (outcome.kind != MESSAGE_FINISHED || !held)
+		return STATUS_LOST;
+	propagate_ctrl_c(&wrapper);
+	return (int) outcome.value;
 }
 
 int
@@ -275,9 +331,8 @@ main(int argc, char **argv)
 	/* Until the command starts, a signal ends the wrapper and its request. */
 	if (getpid() == 1)
 		handle_signals_as_init();
-	connection = connection_open(&options);
-	if (setenv("ZKLOCK_TOKEN", connection_acquire(connection), 1) != 0)
-		report_fatal(STATUS_SYSTEM, "could not set ZKLOCK_TOKEN: %s", strerror(errno));
+	report_begin_queue();
+	connection = request_lock(&options);
 	wait_grace_period(&options, connection);
 	return run_command(&options, connection, &original_mask);
 }

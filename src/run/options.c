@@ -23,6 +23,13 @@
 #define MAX_GRACE_MS		3600000
 #define MAX_TIMEOUT_MS		INT_MAX /* the limit of zk_lock_wait */
 
+/* Options without a short form. */
+enum
+{
+	OPTION_HOST = UCHAR_MAX + 1,
+	OPTION_JOB
+};
+
 #define usage_error(...) \
 	(report(__VA_ARGS__), report_fatal(STATUS_USAGE, "try \"zklock-run --help\" for more information"))
 
@@ -30,13 +37,19 @@ static const char help[] =
 "zklock-run runs a command while it holds a zklock lock.\n"
 "\n"
 "Usage:\n"
-"  zklock-run [OPTION]... NAME -- COMMAND [ARGUMENT]...\n"
+"  zklock-run [OPTION]... NAME [--] COMMAND [ARGUMENT]...\n"
+"  zklock-run [OPTION]... NAME -c STRING\n"
+"  zklock-run [OPTION]... --job NAME [--] COMMAND [ARGUMENT]...\n"
 "\n"
 "Options:\n"
-"  -d, --dbname=CONNINFO  database name, connection string or URI\n"
-"                         (default: PGHOST, PGDATABASE and so on)\n"
-"  -n, --nonblock         fail if the lock is taken\n"
-"  -w, --timeout=TIME     wait at most this long for the lock (default: no limit)\n"
+"      --job=NAME         run the command if this scheduled job has a tick to run\n"
+"  -c, --command=STRING   run STRING with the shell\n"
+"  -n, --nonblock, --nb   fail if the lock is taken\n"
+"  -w, --timeout=TIME, --wait=TIME\n"
+"                         wait at most this long for the lock (default: no limit)\n"
+"  -E, --conflict-exit-code=STATUS\n"
+"                         exit status if the lock is taken (default: 75)\n"
+"  -x, -e, --exclusive    no effect: the lock is always exclusive\n"
 "  -g, --grace=TIME       time that a command has to end after it lost the lock;\n"
 "                         every command starts this long after the grant, so use\n"
 "                         the same value for a name everywhere (default: 10s)\n"
@@ -44,8 +57,15 @@ static const char help[] =
 "  -V, --version          show the version, then exit\n"
 "  -h, --help             show this help, then exit\n"
 "\n"
+"Connection options (default: PGHOST, PGDATABASE and so on):\n"
+"  -d, --dbname=CONNINFO  database name, connection string or URI\n"
+"      --host=HOST        server host or socket directory, or a list of them\n"
+"  -p, --port=PORT        server port\n"
+"  -U, --username=NAME    database user name\n"
+"\n"
 "TIME is a number with the unit ms, s (the default), min, h or d.\n"
-"The command gets the fencing token in the environment variable ZKLOCK_TOKEN.\n"
+"The command gets the fencing token in the environment variable ZKLOCK_TOKEN,\n"
+"and a job's tick in ZKLOCK_TICK.\n"
 "\n"
 "Exit status: that of the command, or 128 plus the signal that ended it; or\n"
 "  64   invalid arguments\n"
@@ -85,6 +105,17 @@ parse_duration(const char *option, const char *text, int min_ms, int max_ms)
 		}
 	}
 	usage_error("invalid value \"%s\" for %s: expected a number and one of the units ms, s, min, h, d", text, option);
+}
+
+static int
+parse_status(const char *text)
+{
+	char	   *end;
+	long		status = strtol(text, &end, 10);
+
+	if (end == text || *end != '\0' || status < 0 || status > UCHAR_MAX)
+		usage_error("invalid value \"%s\" for --conflict-exit-code: expected a number from 0 to 255", text);
+	return (int) status;
 }
 
 /* Returns 0 if the path is an executable file, else an errno value. */
@@ -129,31 +160,120 @@ check_command(const char *command)
 	}
 }
 
+/* Returns the command that runs the string. Like flock, it prefers the user's shell. */
+static char **
+shell_command(char *string)
+{
+	static char default_shell[] = "/bin/sh";
+	static char flag[] = "-c";
+	static char *command[4];
+	char	   *shell = getenv("SHELL");
+
+	command[0] = shell != NULL && shell[0] != '\0' ? shell : default_shell;
+	command[1] = flag;
+	command[2] = string;
+	return command;
+}
+
+static bool
+is_word(const char *argument, const char *word)
+{
+	return argument != NULL && strcmp(argument, word) == 0;
+}
+
+/*
+ * Reads NAME and the command from the arguments after the options. "separated": "--" has ended
+ * the options.
+ */
+static void
+parse_operands(Options *options, char **operands, bool separated)
+{
+	if (!options->job)
+	{
+		bool		had_separator = separated;
+
+		options->name = *operands;
+		operands += options->name != NULL;
+		separated = is_word(*operands, "--");
+		operands += separated;
+
+		/* Otherwise "$NAME -- a b" would run b if the variable is empty. */
+		if (options->name == NULL || (had_separator && !separated))
+			usage_error("expected NAME -- COMMAND after the options");
+	}
+	if (!separated && options->command == NULL && (is_word(*operands, "-c") || is_word(*operands, "--command")))
+	{
+		if (operands[1] == NULL)
+			usage_error("-c needs exactly one string");
+		options->command = shell_command(operands[1]);
+		operands += 2;
+	}
+	if (options->command != NULL && *operands != NULL)
+		usage_error("-c needs exactly one string");
+	if (options->command != NULL)
+		return;
+	if (*operands == NULL || (!separated && (*operands)[0] == '-'))
+		usage_error("expected %s-- COMMAND after the options", options->job ? "" : "NAME ");
+	options->command = operands;
+}
+
 Options
 options_parse(int argc, char **argv)
 {
 	static const struct option long_options[] = {
 		{"dbname", required_argument, NULL, 'd'},
+		{"host", required_argument, NULL, OPTION_HOST},
+		{"port", required_argument, NULL, 'p'},
+		{"username", required_argument, NULL, 'U'},
+		{"job", required_argument, NULL, OPTION_JOB},
+		{"command", required_argument, NULL, 'c'},
 		{"nonblock", no_argument, NULL, 'n'},
+		{"nonblocking", no_argument, NULL, 'n'},
+		{"nb", no_argument, NULL, 'n'},
 		{"timeout", required_argument, NULL, 'w'},
+		{"wait", required_argument, NULL, 'w'},
+		{"conflict-exit-code", required_argument, NULL, 'E'},
+		{"exclusive", no_argument, NULL, 'x'},
+		{"shared", no_argument, NULL, 's'},
 		{"grace", required_argument, NULL, 'g'},
 		{"quiet", no_argument, NULL, 'q'},
 		{"version", no_argument, NULL, 'V'},
 		{"help", no_argument, NULL, 'h'},
+		{"h", no_argument, NULL, 'h'},	/* an abbreviation that 1.1 accepts */
 		{NULL, 0, NULL, 0}
 	};
-	Options		options = {.timeout = WAIT_FOREVER, .grace = ZKL_MS(DEFAULT_GRACE_MS)};
+	Options		options = {.timeout = WAIT_FOREVER, .grace = ZKL_MS(DEFAULT_GRACE_MS), .taken_status = -1};
 	bool		nonblock = false;
+	int			next = optind;
 	int			option;
 	int			error;
 
 	/* "+" stops at NAME, so the command keeps its own options. */
-	while ((option = getopt_long(argc, argv, "+d:nw:g:qVh", long_options, NULL)) != -1)
+	while ((option = getopt_long(argc, argv, "+d:p:U:c:nw:E:xesg:qVh", long_options, NULL)) != -1)
 	{
+		next = optind;
 		switch (option)
 		{
 			case 'd':
 				options.conninfo = optarg;
+				break;
+			case OPTION_HOST:
+				options.host = optarg;
+				break;
+			case 'p':
+				options.port = optarg;
+				break;
+			case 'U':
+				options.user = optarg;
+				break;
+			case OPTION_JOB:
+				if (optarg[0] == '-' && optarg == argv[optind - 1])
+					usage_error("expected NAME after --job");
+				options.job = true;
+				options.name = optarg;
+				break;
+			case 'c':
+				options.command = shell_command(optarg);
 				break;
 			case 'n':
 				nonblock = true;
@@ -161,6 +281,14 @@ options_parse(int argc, char **argv)
 			case 'w':
 				options.timeout = parse_duration("--timeout", optarg, 0, MAX_TIMEOUT_MS);
 				break;
+			case 'E':
+				options.taken_status = parse_status(optarg);
+				break;
+			case 'x':
+			case 'e':
+				break;
+			case 's':
+				usage_error("--shared is not supported: the tokens of concurrent holders cannot fence their writes, so the lock is always exclusive");
 			case 'g':
 				options.grace = parse_duration("--grace", optarg, MIN_GRACE_MS, MAX_GRACE_MS);
 				break;
@@ -178,17 +306,17 @@ options_parse(int argc, char **argv)
 				report_fatal(STATUS_USAGE, "try \"zklock-run --help\" for more information");
 		}
 	}
+	if (options.job && (nonblock || options.timeout != WAIT_FOREVER || options.taken_status >= 0))
+		usage_error("--job never waits for the lock, and cannot be used with --nonblock, --timeout or --conflict-exit-code");
 	if (nonblock && options.timeout != WAIT_FOREVER)
 		usage_error("--nonblock and --timeout cannot be used together");
 	if (nonblock)
 		options.timeout = 0;
+	if (options.taken_status < 0)
+		options.taken_status = STATUS_TAKEN;
 
-	/* Without the separator, a missing name would run the first argument. */
-	if (argc - optind < 3 || strcmp(argv[optind + 1], "--") != 0)
-		usage_error("expected NAME -- COMMAND after the options");
-	options.name = argv[optind];
-	options.command = argv + optind + 2;
-
+	/* getopt_long() has advanced in its last call only to skip "--". */
+	parse_operands(&options, argv + optind, optind > next);
 	error = check_command(options.command[0]);
 	if (error != 0)
 		report_fatal(error == ENOENT ? STATUS_NOT_FOUND : STATUS_CANNOT_EXECUTE,

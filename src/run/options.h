@@ -10,6 +10,8 @@
 #ifndef ZKL_RUN_OPTIONS_H
 #define ZKL_RUN_OPTIONS_H
 
+#include <stdbool.h>
+
 #include "common/clock.h"
 
 #define WAIT_FOREVER ((ZklTime) -1)
@@ -17,7 +19,12 @@
 typedef struct Options
 {
 	const char *conninfo;		/* NULL: libpq's environment decides */
+	const char *host;			/* these three are NULL unless given */
+	const char *port;
+	const char *user;
 	const char *name;			/* of the lock */
+	bool		job;			/* run a tick of the job of that name */
+	int			taken_status;	/* exit status if the lock stays taken */
 	ZklTime		timeout;		/* 0: do not wait; or WAIT_FOREVER */
 	ZklTime		grace;
 	char	  **command;		/* ends in NULL */

@@ -28,7 +28,15 @@
 /* Suppresses report_progress(). */
 extern bool report_quiet;
 
-/* Write one message to standard error. This can block. */
+/*
+ * From report_begin_queue() on, report() does not block. report_end_queue() waits until the queued
+ * messages are written; exit() calls it. A forked process must call report_leave_queue().
+ */
+extern void report_begin_queue(void);
+extern void report_end_queue(void);
+extern void report_leave_queue(void);
+
+/* Write one message to standard error. */
 extern void report(const char *format, ...) __attribute__((format(printf, 1, 2)));
 
 /* The same for a message that is part of normal operation. */
@@ -36,5 +44,8 @@ extern void report(const char *format, ...) __attribute__((format(printf, 1, 2))
 
 /* Write the message and exit with the status. */
 #define report_fatal(status, ...) (report(__VA_ARGS__), exit(status))
+
+/* Returns the result of an allocation, or exits if that is NULL. */
+extern void *check_allocation(void *pointer) __attribute__((returns_nonnull));
 
 #endif							/* ZKL_RUN_REPORT_H */

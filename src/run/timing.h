@@ -22,6 +22,10 @@
 
 #define TIME_NEVER INT64_MAX
 
+/* How long SIGKILL is repeated for processes that do not end, and how often. */
+#define KILL_TIMEOUT	ZKL_MS(10000)
+#define KILL_PERIOD		ZKL_MS(10)
+
 static inline ZklTime
 time_min(ZklTime a, ZklTime b)
 {

@@ -8,6 +8,9 @@
  * the wrapper does not reach the watchdog. The watchdog blocks all signals, and
  * writes no messages while the command runs, because a write can block.
  *
+ * The command has finished when its process group is empty, so it can leave a
+ * daemon. After a loss, the watchdog ends all descendants, in whatever group.
+ *
  * It inherits the socket of the connection and never uses it. If the wrapper is
  * killed, the lock therefore stays held until the command has ended.
  *
@@ -25,12 +28,10 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "run/descendants.h"
 #include "run/report.h"
 #include "run/timing.h"
 #include "run/watchdog.h"
-
-/* How long the watchdog waits for the process group after SIGKILL. */
-#define KILL_TIMEOUT	ZKL_MS(10000)
 
 typedef struct Watchdog
 {
@@ -43,6 +44,11 @@ typedef struct Watchdog
 	pid_t		group;			/* of the command, and its process ID */
 	int			status;			/* of the command; -1 while it runs */
 	bool		interrupted;	/* SIGINT has ended the command */
+	bool		stop_requested; /* the wrapper has passed on a signal to stop */
+	bool		group_ended;
+	bool		job;
+	bool		has_children;	/* as of the last reap_children() */
+	bool		lost;
 	bool		wrapper_closed;
 	bool		needs_terminal; /* the command is suspended until it has it */
 } Watchdog;
@@ -115,6 +121,7 @@ reap_children(Watchdog *watchdog)
 			kill(-watchdog->group, SIGCONT);
 		}
 	}
+	watchdog->has_children = pid == 0;
 }
 
 /*
@@ -131,13 +138,27 @@ pass_terminal(Watchdog *watchdog)
 	watchdog->needs_terminal = false;
 }
 
+static bool
+group_has_ended(Watchdog *watchdog)
+{
+	if (watchdog->status >= 0 && kill(-watchdog->group, 0) != 0 && errno == ESRCH)
+		watchdog->group_ended = true;
+	return watchdog->group_ended;
+}
+
 /* A suspended process handles a signal only after SIGCONT. */
 static void
-signal_command(const Watchdog *watchdog, int signal)
+signal_command(Watchdog *watchdog, int signal)
 {
+	/* The number of a group that has ended can be reused. */
+	if (group_has_ended(watchdog))
+		return;
 	kill(-watchdog->group, signal);
 	if (signal == SIGHUP || signal == SIGINT || signal == SIGQUIT || signal == SIGTERM)
+	{
 		kill(-watchdog->group, SIGCONT);
+		watchdog->stop_requested = true;
+	}
 }
 
 /* Waits for one event, at most until that time, and handles it. */
@@ -155,17 +176,13 @@ handle_events(Watchdog *watchdog, ZklTime until)
 	{
 		if (message.kind == MESSAGE_CONFIRMED)
 			watchdog->confirmed_at = message.value;
+		else if (message.kind == MESSAGE_LOST)
+			watchdog->lost = true;
 		else
 			signal_command(watchdog, (int) message.value);
 	}
 	reap_children(watchdog);
 	pass_terminal(watchdog);
-}
-
-static bool
-group_has_ended(const Watchdog *watchdog)
-{
-	return watchdog->status >= 0 && kill(-watchdog->group, 0) != 0 && errno == ESRCH;
 }
 
 /* Returns whether the command's process group has ended by that time. */
@@ -181,36 +198,88 @@ await_group(Watchdog *watchdog, ZklTime until)
 	return true;
 }
 
-/* Watches the command until its group has ended, and returns the outcome. */
-static MessageKind
-watch_command(Watchdog *watchdog)
+/*
+ * Sends SIGTERM to all descendants, and SIGKILL from "kill_at" on. Returns whether that has ended
+ * them. The watchdog is a subreaper, so it has a child as long as it has any descendant.
+ */
+static bool
+end_descendants(Watchdog *watchdog, ZklTime kill_at)
+{
+	pid_t		refused = 0;
+	bool		hidden = false;
+	ZklTime		began;
+
+	/* The group comes last: its orphans could be missed while they move. */
+	(void) signal_descendants(SIGTERM, watchdog->group, 0);
+	signal_command(watchdog, SIGTERM);
+	(void) signal_descendants(SIGCONT, watchdog->group, 0);
+	reap_children(watchdog);
+	while (watchdog->has_children && zkl_now() < kill_at)
+		handle_events(watchdog, kill_at);
+
+	began = zkl_now();
+	while (watchdog->has_children && zkl_now() < began + KILL_TIMEOUT)
+	{
+		bool		late = zkl_now() >= began + watchdog->grace / 5;
+		Signalled	killed;
+
+		/* These two calls work without /proc. */
+		signal_command(watchdog, SIGKILL);
+		if (watchdog->status < 0)
+			kill(watchdog->group, SIGKILL);
+		killed = signal_descendants(SIGKILL, 0, 0);
+		if (killed.refused != 0 && refused == 0)
+		{
+			refused = killed.refused;
+			message_send(watchdog->socket, MESSAGE_REFUSED, refused);
+		}
+		handle_events(watchdog, late ? TIME_NEVER : zkl_now() + KILL_PERIOD);
+
+		/* A process that /proc does not show has outlasted the grace period. */
+		hidden = hidden || (late && watchdog->has_children && killed.count == 0);
+	}
+	return !watchdog->has_children && refused == 0 && !hidden;
+}
+
+/* Returns whether the command's group has ended while the lock was confirmed. */
+static bool
+await_command(Watchdog *watchdog)
 {
 	bool		lingering = false;
 
-	while (!watchdog->wrapper_closed && zkl_now() < time_of_sigterm(watchdog->confirmed_at, watchdog->grace))
+	while (!watchdog->lost && !watchdog->wrapper_closed && zkl_now() < time_of_sigterm(watchdog->confirmed_at, watchdog->grace))
 	{
 		handle_events(watchdog, time_of_sigterm(watchdog->confirmed_at, watchdog->grace));
 		if (group_has_ended(watchdog))
-			return MESSAGE_FINISHED;
+			return !watchdog->lost && !watchdog->wrapper_closed;
 		if (watchdog->status >= 0 && !lingering)
 		{
 			/* A signal to the group ends its members a moment apart. */
 			if (await_group(watchdog, time_min(zkl_now() + ZKL_MS(100),
 											   time_of_sigterm(watchdog->confirmed_at, watchdog->grace))))
-				return MESSAGE_FINISHED;
+				return !watchdog->lost && !watchdog->wrapper_closed;
 			message_send(watchdog->socket, MESSAGE_LINGERING, 0);
 			lingering = true;
 		}
 	}
+	return false;
+}
 
-	signal_command(watchdog, SIGTERM);
-	if (await_group(watchdog, time_of_sigkill(watchdog->confirmed_at, watchdog->grace)))
-		return MESSAGE_STOPPED;
-	signal_command(watchdog, SIGKILL);
-	/* The command itself can have moved to another group. */
-	if (watchdog->status < 0)
-		kill(watchdog->group, SIGKILL);
-	return await_group(watchdog, zkl_now() + KILL_TIMEOUT) ? MESSAGE_STOPPED : MESSAGE_SURVIVED;
+/* Watches the command until it has ended, and returns the outcome. */
+static MessageKind
+watch_command(Watchdog *watchdog)
+{
+	bool		finished = await_command(watchdog);
+
+	/*
+	 * What a stopped command or a failed attempt leaves is unfinished work,
+	 * which the next holder would repeat.
+	 */
+	if (finished && (watchdog->status == 0 || !(watchdog->job || watchdog->stop_requested || watchdog->interrupted)))
+		return MESSAGE_FINISHED;
+	if (!end_descendants(watchdog, time_of_sigkill(watchdog->confirmed_at, watchdog->grace)))
+		return MESSAGE_SURVIVED;
+	return finished ? MESSAGE_FINISHED : MESSAGE_STOPPED;
 }
 
 /* Runs in the watchdog, and returns the outcome. */
@@ -226,7 +295,7 @@ run_watchdog(Watchdog *watchdog, char **command, const sigset_t *command_mask)
 	setpgid(0, 0);
 	/* A kill by the program's name spares the watchdog. */
 	prctl(PR_SET_NAME, "zklock-watchdog");
-	/* An orphan that init does not reap would keep the group alive. */
+	/* Orphans stay descendants, and are reaped even where init does not. */
 	prctl(PR_SET_CHILD_SUBREAPER, 1);
 	watchdog->terminal = open("/dev/tty", O_RDWR | O_NONBLOCK | O_CLOEXEC);
 
@@ -259,9 +328,9 @@ run_watchdog(Watchdog *watchdog, char **command, const sigset_t *command_mask)
 }
 
 int
-watchdog_start(const Options *options, ZklTime confirmed_at, const sigset_t *command_mask)
+watchdog_start(const Options *options, int lock_socket, ZklTime confirmed_at, const sigset_t *command_mask)
 {
-	Watchdog	watchdog = {.grace = options->grace, .confirmed_at = confirmed_at, .wrapper_group = getpgrp(), .status = -1};
+	Watchdog	watchdog = {.grace = options->grace, .job = options->job, .confirmed_at = confirmed_at, .wrapper_group = getpgrp(), .status = -1};
 	int			sockets[2];
 	pid_t		pid;
 
@@ -271,10 +340,17 @@ watchdog_start(const Options *options, ZklTime confirmed_at, const sigset_t *com
 	{
 		MessageKind outcome;
 
+		report_leave_queue();
 		close(sockets[0]);
 		watchdog.socket = sockets[1];
 		outcome = run_watchdog(&watchdog, options->command, command_mask);
 		message_send(watchdog.socket, outcome, watchdog.status);
+		if (outcome == MESSAGE_SURVIVED && watchdog.wrapper_closed)
+		{
+			/* The write can block, and must not keep the lock. */
+			shutdown(lock_socket, SHUT_RDWR);
+			report(SURVIVED_MESSAGE, options->name);
+		}
 		_exit(0);
 	}
 	close(sockets[1]);

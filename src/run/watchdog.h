@@ -17,7 +17,8 @@
 
 typedef enum MessageKind
 {
-	/* From the wrapper. Shutting down its socket stops the command. */
+	/* From the wrapper. Its exit stops the command too. */
+	MESSAGE_LOST,				/* stop the command */
 	MESSAGE_CONFIRMED,			/* value: when the lock was confirmed */
 	MESSAGE_SIGNAL,				/* value: a signal for the command */
 
@@ -26,10 +27,13 @@ typedef enum MessageKind
 	MESSAGE_LINGERING,			/* the command has exited, its group has not */
 	MESSAGE_INTERRUPTED,		/* SIGINT ended the command; value: whether it
 								 * had the terminal */
+	MESSAGE_REFUSED,			/* value: a process that cannot be signalled */
 	MESSAGE_FINISHED,			/* value: the command's exit status */
 	MESSAGE_STOPPED,			/* the watchdog has ended the command */
-	MESSAGE_SURVIVED			/* its group is still there after SIGKILL */
+	MESSAGE_SURVIVED			/* SIGKILL has not ended all descendants */
 } MessageKind;
+
+#define SURVIVED_MESSAGE "a process of the command could not be killed in time, and can run without lock \"%s\""
 
 typedef struct Message
 {
@@ -48,8 +52,9 @@ extern bool message_receive(int socket, Message *message, bool *closed);
 
 /*
  * Forks the watchdog, which starts the command with the given signal mask.
+ * "lock_socket" is that of the connection.
  * Returns the wrapper's socket to the watchdog. Exits on failure.
  */
-extern int	watchdog_start(const Options *options, ZklTime confirmed_at, const sigset_t *command_mask);
+extern int	watchdog_start(const Options *options, int lock_socket, ZklTime confirmed_at, const sigset_t *command_mask);
 
 #endif							/* ZKL_RUN_WATCHDOG_H */

@@ -14,12 +14,13 @@ use Carp;
 use POSIX qw(WNOHANG);
 use PostgreSQL::Test::Utils ();
 use ZkProcess qw(poll read_file);
+use ZkTest ();
 
-my $directory;
+my ($directory, $library);
 my $count = 0;
 
 # start($node, [\%options,] @arguments): libpq's environment names the server. The process leads its
-# own group. Options: stdin (a file name), and prepare (code that runs before the exec).
+# own group. Options: stdin (a file name), env (more variables), and prepare (code that runs before the exec).
 sub start
 {
 	my ($class, $node, @arguments) = @_;
@@ -32,6 +33,7 @@ sub start
 		local @ENV{qw(PGHOST PGPORT PGDATABASE)} = ($node->host, $node->port, 'postgres');
 		local @SIG{qw(HUP INT QUIT PIPE TTIN TTOU TSTP)} = ('DEFAULT') x 7;
 		delete $ENV{PGAPPNAME};
+		local %ENV = (%ENV, %{ $options{env} // {} });
 		POSIX::setsid();
 		# PostgreSQL's test modules tie the standard handles, so replace the descriptors.
 		POSIX::dup2(POSIX::open($options{stdin} // '/dev/null'), 0);
@@ -40,6 +42,14 @@ sub start
 		exec 'zklock-run', @arguments or POSIX::_exit(99);
 	}
 	return bless { pid => $pid, files => $files }, $class;
+}
+
+# imitate(%variables): the option env for test/faults/otherhost.c.
+sub imitate
+{
+	my (%variables) = @_;
+	$library //= ZkTest::shared_library('otherhost');
+	return (env => { LD_PRELOAD => $library, ASAN_OPTIONS => 'verify_asan_link_order=0:detect_leaks=0', %variables });
 }
 
 sub pid { my ($self) = @_; return $self->{pid}; }

@@ -1,0 +1,152 @@
+/*-------------------------------------------------------------------------
+ *
+ * descendants.c
+ *	  Signal all descendants of this process.
+ *
+ * su, runuser, timeout and tini move their child into another process group or session, so a
+ * signal to the command's group misses it. No process can leave the tree below a subreaper.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <signal.h>
+#include <stdbool.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "run/descendants.h"
+
+/* Fields of /proc/PID/stat, numbered as in proc(5). */
+#define FIELD_STATE		3
+#define FIELD_PARENT	4
+#define FIELD_GROUP		5
+#define FIELD_STARTED	22
+
+typedef struct Process
+{
+	pid_t		pid;
+	pid_t		parent;
+	pid_t		group;
+	ZklTime		started_at;
+	bool		zombie;
+} Process;
+
+/* Returns false if the name is no process ID, or the process is gone. */
+static bool
+read_process(const char *name, Process *process)
+{
+	char		text[1024];
+	long long	fields[FIELD_STARTED + 1];
+	char	   *next;
+	ssize_t		length;
+	int			fd;
+
+	process->pid = (pid_t) strtol(name, NULL, 10);
+	snprintf(text, sizeof(text), "/proc/%d/stat", (int) process->pid);
+	if (process->pid <= 0 || (fd = open(text, O_RDONLY | O_CLOEXEC)) < 0)
+		return false;
+	length = read(fd, text, sizeof(text) - 1);
+	close(fd);
+	text[length > 0 ? length : 0] = '\0';
+
+	/* The program's name precedes the state, and can contain any character. */
+	next = strrchr(text, ')');
+	if (next == NULL || strlen(next) < strlen(") S"))
+		return false;
+	process->zombie = next[2] == 'Z';
+	next += strlen(") S");
+	for (int i = FIELD_STATE + 1; i <= FIELD_STARTED; i++)
+		fields[i] = strtoll(next, &next, 10);
+	process->parent = (pid_t) fields[FIELD_PARENT];
+	process->group = (pid_t) fields[FIELD_GROUP];
+	process->started_at = fields[FIELD_STARTED] * (ZKL_MS(1000) / sysconf(_SC_CLK_TCK));
+	return true;
+}
+
+/* The /proc of another PID namespace has numbers that mean other processes here. */
+static bool
+proc_is_ours(void)
+{
+	char		self[32] = "";
+
+	return readlink("/proc/self", self, sizeof(self) - 1) > 0 && strtol(self, NULL, 10) == getpid();
+}
+
+/* Returns the number of processes, and in *result an array that the caller frees. */
+static size_t
+list_processes(Process **result)
+{
+	DIR		   *directory = proc_is_ours() ? opendir("/proc") : NULL;
+	const struct dirent *entry;
+	size_t		count = 0;
+	size_t		capacity = 0;
+
+	*result = NULL;
+	if (directory == NULL)
+		return 0;
+	while ((entry = readdir(directory)) != NULL)
+	{
+		if (count == capacity)
+		{
+			Process    *larger;
+
+			capacity = 2 * capacity + 256;
+			larger = realloc(*result, capacity * sizeof(Process));
+			if (larger == NULL)
+				break;
+			*result = larger;
+		}
+		if (read_process(entry->d_name, &(*result)[count]))
+			count++;
+	}
+	closedir(directory);
+	return count;
+}
+
+/* Moves the children of "parent" from processes[found..] to its front. Returns the new "found". */
+static size_t
+collect_children(Process *processes, size_t count, size_t found, pid_t parent, ZklTime since)
+{
+	for (size_t i = found; i < count; i++)
+	{
+		Process		process = processes[i];
+
+		if (process.parent != parent || process.started_at < since)
+			continue;
+		processes[i] = processes[found];
+		processes[found++] = process;
+	}
+	return found;
+}
+
+Signalled
+signal_descendants(int signal, pid_t except_group, ZklTime since)
+{
+	Signalled	result = {0};
+	Process    *processes;
+	size_t		count = list_processes(&processes);
+	size_t		found = collect_children(processes, count, 0, getpid(), since);
+
+	for (size_t i = 0; i < found; i++)
+	{
+		const Process *process = &processes[i];
+
+		/* A zombie gets the signal too, because its other threads can run. */
+		if (except_group == 0 || process->group != except_group)
+		{
+			if (kill(process->pid, signal) == 0)
+				result.count += !process->zombie;
+			else if (errno == EPERM && !process->zombie)
+				result.refused = process->pid;
+		}
+		found = collect_children(processes, count, found, process->pid, 0);
+	}
+	free(processes);
+	return result;
+}

@@ -1,0 +1,45 @@
+/*-------------------------------------------------------------------------
+ *
+ * hosts.h
+ *	  The hosts of a connection string, and which of them have failed.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_RUN_HOSTS_H
+#define ZKL_RUN_HOSTS_H
+
+#include <stdbool.h>
+
+#include <libpq-fe.h>
+
+/* libpq's three parallel lists. */
+typedef enum HostList
+{
+	LIST_HOST,
+	LIST_HOSTADDR,
+	LIST_PORT,
+	HOST_LISTS
+} HostList;
+
+typedef struct Hosts
+{
+	int			count;			/* 0 before the first connection */
+	int			excluded_count;
+	bool	   *excluded;
+	char	   *lists[HOST_LISTS];	/* comma-separated, or empty */
+} Hosts;
+
+/* Reads the lists from the first connection, which has applied the environment and the service. */
+extern void hosts_read(Hosts *hosts, PGconn * pg);
+extern void hosts_free(Hosts *hosts);
+
+/* Excludes the host of this connection. At least one host must be left before the call. */
+extern void hosts_exclude(Hosts *hosts, const PGconn * pg);
+extern void hosts_include_all(Hosts *hosts);
+
+/* Returns a list without the excluded hosts, or NULL if the original applies. The caller frees it. */
+extern char *hosts_remaining(const Hosts *hosts, HostList list);
+
+#endif							/* ZKL_RUN_HOSTS_H */

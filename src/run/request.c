@@ -1,0 +1,231 @@
+/*-------------------------------------------------------------------------
+ *
+ * request.c
+ *	  Acquire the lock of zklock-run, or begin an attempt of its job.
+ *
+ * With several hosts, a server that cannot reach the coordinator passes the request to the next
+ * one. A "round" tries each host once. Rounds are repeated until the timeout.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include <inttypes.h>
+#include <limits.h>
+#include <poll.h>
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "run/report.h"
+#include "run/request.h"
+#include "run/timing.h"
+
+#define ROUND_PAUSE		ZKL_MS(1000)
+
+/* $1 is the name. Exact argument types keep overloads from being chosen. */
+#define CALL_TRY		"zk_lock_try_acquire($1::pg_catalog.text, 'exclusive'::pg_catalog.text)"
+#define CALL_WAIT(timeout) \
+	"zk_lock_wait($1::pg_catalog.text, 'exclusive'::pg_catalog.text, " timeout "::pg_catalog.interval, NULL::pg_catalog.int8)"
+#define CALL_JOB_BEGIN	"zk_job_begin($1::pg_catalog.text, $2::pg_catalog.text)"
+
+/* JSON has the format of ISO 8601, whatever DateStyle says. */
+#define SELECT_JOB \
+	"SELECT token, outcome, pg_catalog.btrim(pg_catalog.to_json(pg_catalog.timezone('UTC'::pg_catalog.text, tick))::pg_catalog.text, " \
+	"'\"'::pg_catalog.text) OPERATOR(pg_catalog.||) 'Z'::pg_catalog.text FROM"
+
+typedef struct Request
+{
+	const Options *options;
+	Hosts		hosts;
+	ZklTime		deadline;		/* 0 until the first request is sent */
+	bool		repeated;		/* a round has failed */
+} Request;
+
+static void
+export_column(const Connection *connection, const char *variable, int column)
+{
+	if (setenv(variable, PQgetvalue(connection->result, 0, column), 1) != 0)
+		report_fatal(STATUS_SYSTEM, "could not set %s", variable);
+}
+
+static _Noreturn void
+close_and_exit(const Connection *connection, int status)
+{
+	PQfinish(connection->pg);
+	exit(status);
+}
+
+static void
+describe_failure(const Connection *connection, char *text, size_t size)
+{
+	snprintf(text, size, "could not %s \"%s\": %s", connection->options->job ? "begin job" : "acquire lock",
+			 connection->options->name,
+			 connection->notified ? "the server cannot reach the coordinator" : connection_error(connection));
+}
+
+/* Reports why the last statement failed, and exits. */
+static _Noreturn void
+fail(const Connection *connection)
+{
+	char		text[PIPE_BUF];
+
+	describe_failure(connection, text, sizeof(text));
+	if (connection_failed_with(connection, "55P03") && !connection->options->job)
+	{
+		report_progress("%s", text);
+		close_and_exit(connection, connection->options->taken_status);
+	}
+	report("%s", text);
+	if (connection_failed_with(connection, "42501"))
+	{
+		report("a superuser can grant the privileges with %s.zk_grant(ROLE, 'job')", connection->schema);
+		close_and_exit(connection, STATUS_DENIED);
+	}
+	if (connection_failed_with(connection, "42883") && connection->options->job)
+		report("--job needs version 1.2 of the extension; run ALTER EXTENSION zklock UPDATE");
+	close_and_exit(connection, connection_failed_with(connection, "22") ? STATUS_USAGE : STATUS_UNAVAILABLE);
+}
+
+/* Returns whether the server replied. Its result is null if the lock is taken. */
+static bool
+try_lock(Connection *connection)
+{
+	connection_send_call(connection, "SELECT", CALL_TRY, NULL);
+	return connection_await(connection, zkl_now() + REPLY_TIMEOUT);
+}
+
+/* Waits in a procedure, which holds no snapshot. Returns whether the lock was granted. */
+static bool
+wait_for_lock(const Request *request, Connection *connection)
+{
+	ZklTime		left = request->deadline - zkl_now();
+	char		interval[40];
+
+	/* The procedure sends a notice only when the server has no lease. */
+	connection->ends_at_notice = request->hosts.count > 1;
+	if (request->deadline == TIME_NEVER)
+		connection_send_call(connection, "CALL", CALL_WAIT("NULL"), NULL);
+	else
+	{
+		snprintf(interval, sizeof(interval), "%" PRId64 " ms", left < 1000 ? 1 : left / 1000);
+		connection_send_call(connection, "CALL", CALL_WAIT("$2"), interval);
+	}
+	(void) connection_await(connection, request->deadline == TIME_NEVER ? TIME_NEVER : zkl_now() + (left > 0 ? left : 0) + REPLY_TIMEOUT);
+	connection->ends_at_notice = false;
+	connection->notified = connection->notified && connection->in_flight;
+	return connection_succeeded(connection);
+}
+
+/* Returns whether the lock was granted. Exits if it stays taken. */
+static bool
+acquire(Request *request, Connection *connection)
+{
+	const Options *options = request->options;
+
+	if (request->deadline == 0)
+		request->deadline = options->timeout == WAIT_FOREVER ? TIME_NEVER : zkl_now() + options->timeout;
+	if (!try_lock(connection))
+	{
+		if (options->timeout == 0 || request->hosts.count > 1 || !connection_failed_with(connection, "ZK003"))
+			return false;
+		report_progress("waiting for the coordinator, to acquire lock \"%s\"", options->name);
+		return wait_for_lock(request, connection);
+	}
+	if (PQgetisnull(connection->result, 0, 0) && options->timeout != 0)
+	{
+		report_progress("waiting for lock \"%s\", which is taken", options->name);
+
+		/*
+		 * A short wait can end before the coordinator answers. Another try
+		 * tells that from an outage.
+		 */
+		if (!wait_for_lock(request, connection) && !(connection_failed_with(connection, "ZK003") && try_lock(connection)))
+			return false;
+	}
+	if (PQgetisnull(connection->result, 0, 0))
+	{
+		report_progress("lock \"%s\" is taken", options->name);
+		close_and_exit(connection, options->taken_status);
+	}
+	return true;
+}
+
+/* Returns whether an attempt has started. Exits on every other outcome. */
+static bool
+begin_job(Connection *connection)
+{
+	char		host[HOST_NAME_MAX + 1] = "";
+
+	(void) gethostname(host, sizeof(host) - 1);
+	connection_send_call(connection, SELECT_JOB, CALL_JOB_BEGIN, host[0] != '\0' ? host : "zklock-run");
+	if (!connection_await(connection, zkl_now() + REPLY_TIMEOUT))
+		return false;
+	if (strcmp(PQgetvalue(connection->result, 0, 1), "started") != 0)
+		close_and_exit(connection, 0);
+	export_column(connection, "ZKLOCK_TICK", 2);
+	return true;
+}
+
+/* Could another server succeed where the last statement has failed? */
+static bool
+server_is_unavailable(const Connection *connection)
+{
+	return connection->in_flight || PQstatus(connection->pg) != CONNECTION_OK ||
+		connection_failed_with(connection, "ZK003") || connection_failed_with(connection, "57P");
+}
+
+/* Tries each host once. Returns NULL, and the last failure, if all are unavailable. */
+static Connection *
+run_round(Request *request, char *failure, size_t size)
+{
+	const Options *options = request->options;
+	Hosts	   *hosts = &request->hosts;
+	Connection *connection;
+
+	while ((connection = connection_open(options, hosts)) != NULL)
+	{
+		if (connection_prepare(connection, hosts->count > 1) &&
+			(options->job ? begin_job(connection) : acquire(request, connection)))
+			return connection;
+		if (hosts->count == 1 || !server_is_unavailable(connection))
+			fail(connection);
+		describe_failure(connection, failure, size);
+		if (!options->job && !request->repeated)
+			report_progress("host \"%s\", port %s: %s", PQhost(connection->pg), PQport(connection->pg), failure);
+		hosts_exclude(hosts, connection->pg);
+		connection_free(connection);
+	}
+	hosts_include_all(hosts);
+	return NULL;
+}
+
+Connection *
+request_lock(const Options *options)
+{
+	Request		request = {.options = options};
+	Connection *connection;
+	char		failure[PIPE_BUF];
+
+	while ((connection = run_round(&request, failure, sizeof(failure))) == NULL)
+	{
+		ZklTime		until = time_min(zkl_now() + ROUND_PAUSE, request.deadline);
+
+		if (options->job || zkl_now() >= request.deadline)
+			report_fatal(STATUS_UNAVAILABLE, "%s", failure);
+		if (!request.repeated)
+			report_progress("waiting for the coordinator, to acquire lock \"%s\"", options->name);
+		request.repeated = true;
+		while (zkl_now() < until)
+			(void) poll(NULL, 0, poll_timeout(until));
+	}
+	hosts_free(&request.hosts);
+	export_column(connection, "ZKLOCK_TOKEN", 0);
+
+	/*
+	 * This only schedules the first check. The command starts after a check
+	 * that was sent a grace period later.
+	 */
+	connection->confirmed_at = zkl_now();
+	return connection;
+}
