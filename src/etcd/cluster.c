@@ -33,11 +33,11 @@ static char tls_fault[ZKL_ETCD_TEXT_SIZE];
 static void
 check_tls_files(Etcd *etcd)
 {
-	ZklEtcdTlsFiles files = {etcd->files[0], etcd->files[1], etcd->files[2]};
+	ZklTlsFiles files = {etcd->files[0], etcd->files[1], etcd->files[2]};
 	char		fault[ZKL_ETCD_TEXT_SIZE];
 	char		text[ZKL_TROUBLE_SIZE] = "";
 
-	if (zkl_hosts_scheme(etcd->hosts, NULL) != ZKL_SCHEME_ETCDS || zkl_etcd_tls_check(&files, fault, sizeof(fault)))
+	if (zkl_hosts_scheme(etcd->hosts, NULL) != ZKL_SCHEME_ETCDS || zkl_tls_check(&files, fault, sizeof(fault)))
 		fault[0] = '\0';
 	else
 		snprintf(text, sizeof(text), "%s; new connections to etcd fail until this is corrected", fault);

@@ -544,7 +544,7 @@ static int	client;				/* its socket */
 static int	nanswers;
 
 static void
-connect_to(const char *where, const ZklEtcdTlsFiles *files)
+connect_to(const char *where, const ZklTlsFiles *files)
 {
 	char		error[ZKL_ETCD_TEXT_SIZE];
 
@@ -663,7 +663,7 @@ static void
 test_tls(void)
 {
 	char		file[] = "/tmp/zklock-test-XXXXXX";
-	ZklEtcdTlsFiles files = {file, NULL, NULL};
+	ZklTlsFiles files = {file, NULL, NULL};
 	ZklEtcdHeard heard;
 	struct epoll_event event;
 	int			ca = mkstemp(file);
@@ -754,7 +754,7 @@ main(void)
 {
 	struct sockaddr_in sock = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
 	socklen_t	len = sizeof(sock);
-	ZklEtcdTlsFiles files = {NULL, NULL, NULL};
+	ZklTlsFiles files = {NULL, NULL, NULL};
 	ZklEtcdHeard heard;
 	char		error[ZKL_ETCD_TEXT_SIZE];
 

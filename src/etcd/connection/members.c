@@ -196,7 +196,7 @@ look_up(Connection *conn, ZklTime now)
 ZklEtcdChannel *
 etcd_open_channel(Connection *conn, int member, const char *address, char *error, size_t size)
 {
-	ZklEtcdTlsFiles files = {conn->target->ssl_ca_file, conn->target->ssl_cert_file, conn->target->ssl_key_file};
+	ZklTlsFiles files = {conn->target->ssl_ca_file, conn->target->ssl_cert_file, conn->target->ssl_key_file};
 	bool		tls = zkl_hosts_scheme(conn->target->hosts, NULL) == ZKL_SCHEME_ETCDS;
 	ZklHostPort entry;
 

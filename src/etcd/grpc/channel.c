@@ -85,7 +85,7 @@ struct ZklEtcdChannel
 								 * write: the socket is full */
 	bool		read_wants_write;	/* TLS has to say something before the
 									 * next read, and the socket is full */
-	ZklEtcdTls *tls;
+	ZklTls	   *tls;
 	bool		secured;		/* its handshake is over */
 	nghttp2_session *session;
 	char		authority[NAME_SIZE];
@@ -652,7 +652,7 @@ watch_for_silence(int fd)
 
 ZklEtcdChannel *
 zkl_etcd_channel_open(int epoll, const char *address, const char *name,
-					  const ZklEtcdTlsFiles *files, void (*fail) (const char *message),
+					  const ZklTlsFiles *files, void (*fail) (const char *message),
 					  char *error, size_t size)
 {
 	ZklEtcdChannel *channel = calloc(1, sizeof(*channel));
@@ -676,7 +676,7 @@ zkl_etcd_channel_open(int epoll, const char *address, const char *name,
 	else if (connect(channel->fd, (struct sockaddr *) &sock, len) != 0 && errno != EINPROGRESS)
 		snprintf(error, size, "%s", strerror(errno));
 	else if (files == NULL ||
-			 (channel->tls = zkl_etcd_tls_new(channel->fd, name, files, error, size)) != NULL)
+			 (channel->tls = zkl_tls_new(channel->fd, ZKL_COORDINATOR_ETCD, name, files, error, size)) != NULL)
 	{
 		(void) setsockopt(channel->fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof(on));
 		watch_for_silence(channel->fd);
@@ -705,7 +705,7 @@ zkl_etcd_channel_free(ZklEtcdChannel *channel)
 		free(heard);
 	}
 	nghttp2_session_del(channel->session);
-	zkl_etcd_tls_free(channel->tls);
+	zkl_tls_free(channel->tls);
 	/* which takes it out of the epoll descriptor */
 	if (channel->fd >= 0)
 		close(channel->fd);
@@ -806,75 +806,75 @@ is_open(ZklEtcdChannel *channel)
 	if (channel->tls == NULL || channel->secured)
 		return true;
 	channel->wants_write = false;
-	switch (zkl_etcd_tls_handshake(channel->tls))
+	switch (zkl_tls_handshake(channel->tls))
 	{
-		case ZKL_ETCD_TLS_OK:
+		case ZKL_TLS_OK:
 			channel->secured = true;
 			return true;
-		case ZKL_ETCD_TLS_WAIT_READ:
+		case ZKL_TLS_WAIT_READ:
 			break;
-		case ZKL_ETCD_TLS_WAIT_WRITE:
+		case ZKL_TLS_WAIT_WRITE:
 			channel->wants_write = true;
 			break;
-		case ZKL_ETCD_TLS_CLOSED:
+		case ZKL_TLS_CLOSED:
 			zkl_etcd_channel_break(channel, "the server closed the connection");
 			break;
-		case ZKL_ETCD_TLS_BROKEN:
-			zkl_etcd_channel_break(channel, zkl_etcd_tls_error(channel->tls));
+		case ZKL_TLS_BROKEN:
+			zkl_etcd_channel_break(channel, zkl_tls_error(channel->tls));
 			break;
 	}
 	return false;
 }
 
 /* Bytes, or why there are none. */
-static ZklEtcdTlsResult
+static ZklTlsResult
 read_some(ZklEtcdChannel *channel, uint8_t *bytes, size_t size, size_t *done, const char **why)
 {
-	ZklEtcdTlsResult result;
+	ZklTlsResult result;
 	ssize_t		n;
 
 	if (channel->tls != NULL)
 	{
-		result = zkl_etcd_tls_read(channel->tls, bytes, size, done);
-		*why = zkl_etcd_tls_error(channel->tls);
+		result = zkl_tls_read(channel->tls, bytes, size, done);
+		*why = zkl_tls_error(channel->tls);
 		return result;
 	}
 	n = recv(channel->fd, bytes, size, 0);
 	if (n > 0)
 	{
 		*done = (size_t) n;
-		return ZKL_ETCD_TLS_OK;
+		return ZKL_TLS_OK;
 	}
 	if (n == 0)
-		return ZKL_ETCD_TLS_CLOSED;
+		return ZKL_TLS_CLOSED;
 	if (errno == EAGAIN || errno == EINTR)
-		return ZKL_ETCD_TLS_WAIT_READ;
+		return ZKL_TLS_WAIT_READ;
 	*why = strerror(errno);
-	return ZKL_ETCD_TLS_BROKEN;
+	return ZKL_TLS_BROKEN;
 }
 
-static ZklEtcdTlsResult
+static ZklTlsResult
 write_some(ZklEtcdChannel *channel, size_t *done, const char **why)
 {
-	ZklEtcdTlsResult result;
+	ZklTlsResult result;
 	ssize_t		n;
 
 	if (channel->tls != NULL)
 	{
-		result = zkl_etcd_tls_write(channel->tls, channel->out, channel->out_len, done);
-		*why = zkl_etcd_tls_error(channel->tls);
+		result = zkl_tls_write(channel->tls, channel->out, channel->out_len, done);
+		*why = zkl_tls_error(channel->tls);
 		return result;
 	}
 	n = send(channel->fd, channel->out, channel->out_len, MSG_NOSIGNAL);
 	if (n >= 0)
 	{
 		*done = (size_t) n;
-		return ZKL_ETCD_TLS_OK;
+		return ZKL_TLS_OK;
 	}
 	if (errno == EAGAIN || errno == EINTR)
-		return ZKL_ETCD_TLS_WAIT_WRITE;
+		return ZKL_TLS_WAIT_WRITE;
 	*why = strerror(errno);
-	return ZKL_ETCD_TLS_BROKEN;
+	return ZKL_TLS_BROKEN;
 }
 
 /* Give nghttp2 what came. Returns whether the connection goes on. */
@@ -912,7 +912,7 @@ zkl_etcd_channel_receive(ZklEtcdChannel *channel)
 	{
 		switch (read_some(channel, bytes, sizeof(bytes), &done, &why))
 		{
-			case ZKL_ETCD_TLS_OK:
+			case ZKL_TLS_OK:
 				if (!take_in(channel, bytes, done))
 					return;
 				/* a socket that gives less than there is room for is empty */
@@ -922,19 +922,19 @@ zkl_etcd_channel_receive(ZklEtcdChannel *channel)
 					return;
 				}
 				break;
-			case ZKL_ETCD_TLS_WAIT_READ:
+			case ZKL_TLS_WAIT_READ:
 				zkl_etcd_channel_flush(channel);
 				return;
-			case ZKL_ETCD_TLS_WAIT_WRITE:
+			case ZKL_TLS_WAIT_WRITE:
 				channel->read_wants_write = true;
 				zkl_etcd_channel_flush(channel);
 				return;
-			case ZKL_ETCD_TLS_CLOSED:
+			case ZKL_TLS_CLOSED:
 				break_by_peer(channel, channel->state == ZKL_ETCD_CHANNEL_CONNECTING ?
 							  "the server closed the connection without sending any data" :
 							  "the server closed the connection");
 				return;
-			case ZKL_ETCD_TLS_BROKEN:
+			case ZKL_TLS_BROKEN:
 				break_by_peer(channel, why);
 				return;
 		}
@@ -981,7 +981,7 @@ zkl_etcd_channel_flush(ZklEtcdChannel *channel)
 	for (;;)
 	{
 		size_t		done = 0;
-		ZklEtcdTlsResult result;
+		ZklTlsResult result;
 
 		if (channel->out_len == 0)
 		{
@@ -996,15 +996,15 @@ zkl_etcd_channel_flush(ZklEtcdChannel *channel)
 				break;
 		}
 		result = write_some(channel, &done, &why);
-		if (result == ZKL_ETCD_TLS_OK)
+		if (result == ZKL_TLS_OK)
 		{
 			channel->out += done;
 			channel->out_len -= done;
 			continue;
 		}
-		if (result == ZKL_ETCD_TLS_CLOSED || result == ZKL_ETCD_TLS_BROKEN)
+		if (result == ZKL_TLS_CLOSED || result == ZKL_TLS_BROKEN)
 		{
-			break_by_peer(channel, result == ZKL_ETCD_TLS_BROKEN ? why : "the server closed the connection");
+			break_by_peer(channel, result == ZKL_TLS_BROKEN ? why : "the server closed the connection");
 			return;
 		}
 
@@ -1012,7 +1012,7 @@ zkl_etcd_channel_flush(ZklEtcdChannel *channel)
 		 * a read of TLS's own may be what it waits for: then there is an
 		 * event anyway
 		 */
-		channel->wants_write = result == ZKL_ETCD_TLS_WAIT_WRITE;
+		channel->wants_write = result == ZKL_TLS_WAIT_WRITE;
 		break;
 	}
 

@@ -31,7 +31,7 @@
 #include <stdint.h>
 
 #include "etcd/grpc/outcome.h"
-#include "etcd/grpc/tls.h"
+#include "tls/tls.h"
 
 typedef struct ZklEtcdChannel ZklEtcdChannel;
 
@@ -76,7 +76,7 @@ typedef struct ZklEtcdHeard
  * not return.
  */
 extern ZklEtcdChannel *zkl_etcd_channel_open(int epoll, const char *address, const char *name,
-											 const ZklEtcdTlsFiles *files,
+											 const ZklTlsFiles *files,
 											 void (*fail) (const char *message),
 											 char *error, size_t size);
 

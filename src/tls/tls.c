@@ -10,7 +10,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "etcd/grpc/tls.h"
+#include "tls/tls.h"
 
 #include <arpa/inet.h>
 #include <errno.h>
@@ -29,10 +29,13 @@
 /* A message shows only the end of a longer path, so that the cause still fits. */
 #define PATH_SHOWN	80
 
-struct ZklEtcdTls
+struct ZklTls
 {
 	SSL_CTX    *context;
 	SSL		   *ssl;
+	ZklCoordinatorKind peer;
+	bool		established;	/* the handshake has ended */
+	ZklTlsFault fault;
 	char		error[192];
 };
 
@@ -95,11 +98,11 @@ load(SSL_CTX *context, const char *name, const char *file, bool secret,
 	return wrong == NULL;
 }
 
-/* A predicate for a file that OpenSSL has just refused; valid until the next call. */
+/* A predicate for a file that OpenSSL has just refused; valid until the thread's next call. */
 static const char *
 refused_by_openssl(void)
 {
-	static char text[96];
+	static _Thread_local char text[96];
 
 	snprintf(text, sizeof(text), "is damaged or not usable: %s", openssl_text());
 	return text;
@@ -178,7 +181,7 @@ use_key(SSL_CTX *context, BIO *bio, const char *text)
 }
 
 static bool
-load_files(SSL_CTX *context, const ZklEtcdTlsFiles *files, char *error, size_t size)
+load_files(SSL_CTX *context, const ZklTlsFiles *files, char *error, size_t size)
 {
 	if (is_given(files->cert) != is_given(files->key))
 	{
@@ -194,8 +197,15 @@ load_files(SSL_CTX *context, const ZklEtcdTlsFiles *files, char *error, size_t s
 		 load(context, "zklock.ssl_key_file", files->key, true, use_key, error, size));
 }
 
+const char *
+zkl_tls_init(void)
+{
+	(void) OPENSSL_init_ssl(0, NULL);
+	return NULL;
+}
+
 bool
-zkl_etcd_tls_check(const ZklEtcdTlsFiles *files, char *error, size_t size)
+zkl_tls_check(const ZklTlsFiles *files, char *error, size_t size)
 {
 	SSL_CTX    *context = SSL_CTX_new(TLS_client_method());
 	bool		usable;
@@ -218,15 +228,32 @@ expect_peer(SSL *ssl, const char *name)
 	return SSL_set1_host(ssl, name) == 1 && SSL_set_tlsext_host_name(ssl, name) == 1;
 }
 
-ZklEtcdTls *
-zkl_etcd_tls_new(int fd, const char *name, const ZklEtcdTlsFiles *files, char *error, size_t size)
+static bool
+prepare_protocol(SSL *ssl, ZklCoordinatorKind peer)
 {
 	static const unsigned char h2[] = {2, 'h', '2'};
-	ZklEtcdTls *tls = calloc(1, sizeof(*tls));
+
+	if (peer == ZKL_COORDINATOR_ETCD)
+		return SSL_set_alpn_protos(ssl, h2, sizeof(h2)) == 0;
+
+	/*
+	 * The relay reads until it has to wait, so OpenSSL may read ahead. A
+	 * write must never consume input, as it would in a renegotiation.
+	 */
+	SSL_set_read_ahead(ssl, 1);
+	SSL_set_options(ssl, SSL_OP_NO_RENEGOTIATION);
+	return true;
+}
+
+ZklTls *
+zkl_tls_new(int fd, ZklCoordinatorKind peer, const char *name, const ZklTlsFiles *files, char *error, size_t size)
+{
+	ZklTls	   *tls = calloc(1, sizeof(*tls));
 
 	snprintf(error, size, "out of memory");
 	if (tls == NULL)
 		return NULL;
+	tls->peer = peer;
 	tls->context = SSL_CTX_new(TLS_client_method());
 	if (tls->context != NULL)
 	{
@@ -236,15 +263,15 @@ zkl_etcd_tls_new(int fd, const char *name, const ZklEtcdTlsFiles *files, char *e
 		SSL_CTX_set_default_passwd_cb(tls->context, no_passphrase);
 		if (!load_files(tls->context, files, error, size))
 		{
-			zkl_etcd_tls_free(tls);
+			zkl_tls_free(tls);
 			return NULL;
 		}
 		tls->ssl = SSL_new(tls->context);
 	}
 	if (tls->ssl == NULL || SSL_set_fd(tls->ssl, fd) != 1 ||
-		SSL_set_alpn_protos(tls->ssl, h2, sizeof(h2)) != 0 || !expect_peer(tls->ssl, name))
+		!prepare_protocol(tls->ssl, peer) || !expect_peer(tls->ssl, name))
 	{
-		zkl_etcd_tls_free(tls);
+		zkl_tls_free(tls);
 		return NULL;
 	}
 	SSL_set_connect_state(tls->ssl);
@@ -252,7 +279,7 @@ zkl_etcd_tls_new(int fd, const char *name, const ZklEtcdTlsFiles *files, char *e
 }
 
 void
-zkl_etcd_tls_free(ZklEtcdTls *tls)
+zkl_tls_free(ZklTls *tls)
 {
 	if (tls == NULL)
 		return;
@@ -261,22 +288,43 @@ zkl_etcd_tls_free(ZklEtcdTls *tls)
 	free(tls);
 }
 
+/* Is this the server's alert about the client's certificate? */
+static bool
+is_certificate_alert(int reason)
+{
+	return reason == SSL_R_SSLV3_ALERT_BAD_CERTIFICATE || reason == SSL_R_SSLV3_ALERT_UNSUPPORTED_CERTIFICATE ||
+		reason == SSL_R_SSLV3_ALERT_CERTIFICATE_REVOKED || reason == SSL_R_SSLV3_ALERT_CERTIFICATE_EXPIRED ||
+		reason == SSL_R_SSLV3_ALERT_CERTIFICATE_UNKNOWN || reason == SSL_R_TLSV1_ALERT_UNKNOWN_CA ||
+		reason == SSL_R_TLSV13_ALERT_CERTIFICATE_REQUIRED;
+}
+
 /* Why did it break? */
 static void
-note_error(ZklEtcdTls *tls, int errno_then)
+note_error(ZklTls *tls, int errno_then)
 {
 	long		verdict = SSL_get_verify_result(tls->ssl);
 	unsigned long code = ERR_peek_last_error();
+	int			reason = code != 0 ? ERR_GET_REASON(code) : 0;
+	bool		closed = code == 0 || ERR_SYSTEM_ERROR(code) || reason == SSL_R_UNEXPECTED_EOF_WHILE_READING;
+	const char *plain = tls->peer == ZKL_COORDINATOR_ETCD ? "etcd://" : "zookeeper://";
 
-	if (code != 0 && ERR_GET_REASON(code) == SSL_R_CERTIFICATE_VERIFY_FAILED)
+	/* A later call on a broken connection does not hide the cause. */
+	if (closed && tls->error[0] != '\0')
+		return;
+	tls->fault = reason == SSL_R_CERTIFICATE_VERIFY_FAILED || is_certificate_alert(reason) ? ZKL_TLS_FAULT_CERTIFICATE :
+		closed && tls->established ? ZKL_TLS_FAULT_CLOSED : ZKL_TLS_FAULT_OTHER;
+
+	if (reason == SSL_R_CERTIFICATE_VERIFY_FAILED)
 		snprintf(tls->error, sizeof(tls->error), "the server's certificate was not accepted: %s",
 				 X509_verify_cert_error_string(verdict));
-	else if (code != 0 && ERR_GET_REASON(code) == SSL_R_WRONG_VERSION_NUMBER)
-		snprintf(tls->error, sizeof(tls->error), "a server without TLS answers there (etcd://)");
-	else if (!SSL_is_init_finished(tls->ssl) &&
-			 (code == 0 || ERR_GET_REASON(code) == SSL_R_UNEXPECTED_EOF_WHILE_READING))
-		snprintf(tls->error, sizeof(tls->error), "the server closed the connection at the TLS handshake, as one without TLS does (etcd://)");
-	else if (code != 0)
+	else if (is_certificate_alert(reason))
+		snprintf(tls->error, sizeof(tls->error), "TLS: %s; the server requires a client certificate that it trusts (zklock.ssl_cert_file)",
+				 openssl_text());
+	else if (reason == SSL_R_WRONG_VERSION_NUMBER)
+		snprintf(tls->error, sizeof(tls->error), "a server without TLS answers there (%s)", plain);
+	else if (closed && !tls->established)
+		snprintf(tls->error, sizeof(tls->error), "the server closed the connection at the TLS handshake, as one without TLS does (%s)", plain);
+	else if (!closed)
 		snprintf(tls->error, sizeof(tls->error), "TLS: %s", openssl_text());
 	else if (errno_then != 0)
 		snprintf(tls->error, sizeof(tls->error), "%s", strerror(errno_then));
@@ -284,56 +332,57 @@ note_error(ZklEtcdTls *tls, int errno_then)
 		snprintf(tls->error, sizeof(tls->error), "the server closed the connection");
 }
 
-static ZklEtcdTlsResult
-result_of(ZklEtcdTls *tls, int returned)
+static ZklTlsResult
+result_of(ZklTls *tls, int returned)
 {
 	int			errno_then = errno;
 
 	switch (SSL_get_error(tls->ssl, returned))
 	{
 		case SSL_ERROR_NONE:
-			return ZKL_ETCD_TLS_OK;
+			return ZKL_TLS_OK;
 		case SSL_ERROR_WANT_READ:
-			return ZKL_ETCD_TLS_WAIT_READ;
+			return ZKL_TLS_WAIT_READ;
 		case SSL_ERROR_WANT_WRITE:
-			return ZKL_ETCD_TLS_WAIT_WRITE;
+			return ZKL_TLS_WAIT_WRITE;
 		case SSL_ERROR_ZERO_RETURN:
-			return ZKL_ETCD_TLS_CLOSED;
+			return ZKL_TLS_CLOSED;
 		default:
 			note_error(tls, errno_then);
-			return ZKL_ETCD_TLS_BROKEN;
+			return ZKL_TLS_BROKEN;
 	}
 }
 
-ZklEtcdTlsResult
-zkl_etcd_tls_handshake(ZklEtcdTls *tls)
+ZklTlsResult
+zkl_tls_handshake(ZklTls *tls)
 {
-	ZklEtcdTlsResult result;
+	ZklTlsResult result;
 	const unsigned char *chosen;
 	unsigned int len;
 
 	ERR_clear_error();
 	errno = 0;
 	result = result_of(tls, SSL_do_handshake(tls->ssl));
-	if (result != ZKL_ETCD_TLS_OK)
+	tls->established = result == ZKL_TLS_OK;
+	if (result != ZKL_TLS_OK || tls->peer != ZKL_COORDINATOR_ETCD)
 		return result;
 	SSL_get0_alpn_selected(tls->ssl, &chosen, &len);
 	if (len == 2 && memcmp(chosen, "h2", 2) == 0)
-		return ZKL_ETCD_TLS_OK;
+		return ZKL_TLS_OK;
 	snprintf(tls->error, sizeof(tls->error), "a server with TLS that does not speak HTTP/2 answers there");
-	return ZKL_ETCD_TLS_BROKEN;
+	return ZKL_TLS_BROKEN;
 }
 
-ZklEtcdTlsResult
-zkl_etcd_tls_read(ZklEtcdTls *tls, void *bytes, size_t size, size_t *done)
+ZklTlsResult
+zkl_tls_read(ZklTls *tls, void *bytes, size_t size, size_t *done)
 {
 	ERR_clear_error();
 	errno = 0;
 	return result_of(tls, SSL_read_ex(tls->ssl, bytes, size, done));
 }
 
-ZklEtcdTlsResult
-zkl_etcd_tls_write(ZklEtcdTls *tls, const void *bytes, size_t len, size_t *done)
+ZklTlsResult
+zkl_tls_write(ZklTls *tls, const void *bytes, size_t len, size_t *done)
 {
 	ERR_clear_error();
 	errno = 0;
@@ -341,7 +390,13 @@ zkl_etcd_tls_write(ZklEtcdTls *tls, const void *bytes, size_t len, size_t *done)
 }
 
 const char *
-zkl_etcd_tls_error(const ZklEtcdTls *tls)
+zkl_tls_error(const ZklTls *tls)
 {
 	return tls->error;
+}
+
+ZklTlsFault
+zkl_tls_fault(const ZklTls *tls)
+{
+	return tls->fault;
 }

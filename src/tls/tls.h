@@ -1,0 +1,85 @@
+/*-------------------------------------------------------------------------
+ *
+ * tls.h
+ *	  TLS over a connected socket that does not block, for both coordinators.
+ *
+ * Certificates are read at each connect, so that files which were replaced are taken.
+ * The server's certificate is always verified: against a CA file, or the system's, and
+ * for the name or address that zklock.hosts has.
+ *
+ * The process must ignore SIGPIPE, as PostgreSQL's do. Any thread may call these functions, each
+ * for its own connections.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_TLS_H
+#define ZKL_TLS_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <sys/types.h>
+
+#include "common/hosts.h"
+
+typedef struct ZklTls ZklTls;
+
+/* Names of files, "" or NULL = none. */
+typedef struct ZklTlsFiles
+{
+	const char *ca;
+	const char *cert;			/* with its chain; for the server to know us
+								 * by */
+	const char *key;
+} ZklTlsFiles;
+
+/* How it went. */
+typedef enum ZklTlsResult
+{
+	ZKL_TLS_OK,
+	ZKL_TLS_WAIT_READ,			/* again when the socket is readable */
+	ZKL_TLS_WAIT_WRITE,
+	ZKL_TLS_CLOSED,				/* by the peer, in order */
+	ZKL_TLS_BROKEN				/* zkl_tls_error() says why */
+} ZklTlsResult;
+
+/* Why a connection is broken. */
+typedef enum ZklTlsFault
+{
+	ZKL_TLS_FAULT_OTHER,
+	ZKL_TLS_FAULT_CERTIFICATE,	/* one side did not accept the other's */
+	ZKL_TLS_FAULT_CLOSED		/* after the handshake, without an alert */
+} ZklTlsFault;
+
+/*
+ * Make OpenSSL register its exit handler now; the other functions do not need this. Returns why this
+ * build has no TLS, or NULL.
+ */
+extern const char *zkl_tls_init(void);
+
+/*
+ * Begin on this socket, to the server of this name (or address, without brackets).
+ * Returns NULL, with what is wrong in "error", when a file cannot be used.
+ */
+extern ZklTls *zkl_tls_new(int fd, ZklCoordinatorKind peer, const char *name, const ZklTlsFiles *files,
+						   char *error, size_t size);
+extern void zkl_tls_free(ZklTls *tls);
+
+/* Could a connection use these files now? Returns false, with what is wrong in "error". */
+extern bool zkl_tls_check(const ZklTlsFiles *files, char *error, size_t size);
+
+/* The handshake; OK when it is over, and an etcd has agreed to HTTP/2. */
+extern ZklTlsResult zkl_tls_handshake(ZklTls *tls);
+
+/* "*done" bytes were read or written when it says OK. A write that has to wait must be
+ * repeated with the same bytes, or more. */
+extern ZklTlsResult zkl_tls_read(ZklTls *tls, void *bytes, size_t size, size_t *done);
+extern ZklTlsResult zkl_tls_write(ZklTls *tls, const void *bytes, size_t len,
+								  size_t *done);
+
+/* For people, lower-case without a period. */
+extern const char *zkl_tls_error(const ZklTls *tls);
+extern ZklTlsFault zkl_tls_fault(const ZklTls *tls);
+
+#endif							/* ZKL_TLS_H */
