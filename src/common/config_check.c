@@ -410,6 +410,12 @@ zkl_config_check(List *assignments, StringInfo problems)
 		else if (strcmp(setting->name, "zklock.session_timeout") == 0 &&
 				 configured_coordinator(assignments) == ZKL_COORDINATOR_ETCD)
 			check_etcd_timeout(problems, assignment);
+		else if (strcmp(setting->name, "zklock.sasl") == 0 && pg_strcasecmp(assignment->value, "off") != 0 &&
+				 configured_coordinator(assignments) == ZKL_COORDINATOR_ETCD)
+		{
+			begin_problem(problems, assignment, true);
+			appendStringInfoString(problems, " is invalid with etcd, which has no SASL. Remove it.");
+		}
 	}
 }
 
@@ -472,15 +478,14 @@ warn_about_unused_tls(void)
 	const char *name = zkl_ssl_ca_file[0] != '\0' ? "zklock.ssl_ca_file" :
 		zkl_ssl_cert_file[0] != '\0' ? "zklock.ssl_cert_file" :
 		zkl_ssl_key_file[0] != '\0' ? "zklock.ssl_key_file" : NULL;
-	bool		unused = name != NULL && zkl_hosts_scheme(zkl_hosts, NULL) != ZKL_SCHEME_ETCDS;
+	bool		unused = name != NULL && !zkl_hosts_use_tls(zkl_hosts);
+	const char *scheme = zkl_coordinator_kind() == ZKL_COORDINATOR_ETCD ? "etcds://" : "zookeepers://";
 
 	if (unused && !was_unused)
 		ereport(WARNING,
-				(errmsg("%s has no effect, because zklock.hosts does not begin with etcds://", name),
+				(errmsg("%s has no effect, because zklock.hosts does not begin with %s", name, scheme),
 				 errdetail("The connection to %s is not encrypted.", zkl_coordinator_name()),
-				 zkl_coordinator_kind() == ZKL_COORDINATOR_ETCD ?
-				 errhint("Use etcds:// in zklock.hosts for TLS, or remove the zklock.ssl_* settings.") :
-				 errhint("The zklock.ssl_* settings apply only to etcd. Remove them.")));
+				 errhint("Use %s in zklock.hosts for TLS, or remove the zklock.ssl_* settings.", scheme)));
 	was_unused = unused;
 }
 

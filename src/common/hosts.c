@@ -23,7 +23,7 @@
 /* A message quotes at most this many bytes of an entry. */
 #define QUOTE_SIZE		100
 
-/* The first three are in the order of ZklScheme; zkl_hosts_rewrite() relies on that. */
+/* The first four are in the order of ZklScheme; zkl_hosts_rewrite() relies on that. */
 static const struct
 {
 	const char *text;
@@ -32,6 +32,7 @@ static const struct
 	{"zookeeper://", ZKL_SCHEME_ZOOKEEPER},
 	{"etcd://", ZKL_SCHEME_ETCD},
 	{"etcds://", ZKL_SCHEME_ETCDS},
+	{"zookeepers://", ZKL_SCHEME_ZOOKEEPERS},
 	{"http://", ZKL_SCHEME_ETCD},
 	{"https://", ZKL_SCHEME_ETCDS}
 };
@@ -53,6 +54,12 @@ typedef struct Entry
 								 * the end */
 	const char *next;			/* the next entry; NULL after the last one */
 } Entry;
+
+static bool
+is_zookeeper(ZklScheme scheme)
+{
+	return scheme == ZKL_SCHEME_ZOOKEEPER || scheme == ZKL_SCHEME_ZOOKEEPERS;
+}
 
 static bool
 contains(Span span, const char *characters)
@@ -113,7 +120,7 @@ split_entry(const char *text, ZklScheme scheme)
 	 * Spaces at the end of a chroot belong to the node's name, as in version
 	 * 1.0. Removing them would move the locks to another tree.
 	 */
-	if (scheme == ZKL_SCHEME_ZOOKEEPER && entry.path.len > 0 && stop[-1] != '/' &&
+	if (is_zookeeper(scheme) && entry.path.len > 0 && stop[-1] != '/' &&
 		stop[strspn(stop, " ")] == '\0')
 		entry.path.len += strlen(stop);
 	entry.path = trim_end(entry.path, "/");
@@ -134,13 +141,21 @@ zkl_hosts_scheme(const char *hosts, const char **rest)
 ZklCoordinatorKind
 zkl_hosts_kind(const char *hosts)
 {
-	return zkl_hosts_scheme(hosts, NULL) == ZKL_SCHEME_ZOOKEEPER ? ZKL_COORDINATOR_ZOOKEEPER : ZKL_COORDINATOR_ETCD;
+	return is_zookeeper(zkl_hosts_scheme(hosts, NULL)) ? ZKL_COORDINATOR_ZOOKEEPER : ZKL_COORDINATOR_ETCD;
+}
+
+bool
+zkl_hosts_use_tls(const char *hosts)
+{
+	ZklScheme	scheme = zkl_hosts_scheme(hosts, NULL);
+
+	return scheme == ZKL_SCHEME_ETCDS || scheme == ZKL_SCHEME_ZOOKEEPERS;
 }
 
 static const char *
 default_port(ZklScheme scheme)
 {
-	return scheme == ZKL_SCHEME_ZOOKEEPER ? ZKL_ZOOKEEPER_PORT : ZKL_ETCD_PORT;
+	return is_zookeeper(scheme) ? ZKL_ZOOKEEPER_PORT : ZKL_ETCD_PORT;
 }
 
 static bool
@@ -236,7 +251,7 @@ parse_address(const Entry *entry, ZklHostPort *member)
 	if (contains(host, ":") && bracketed && !is_ipv6(member->host))
 		return brackets;
 	if (contains(host, ":") && !bracketed &&
-		(entry->scheme != ZKL_SCHEME_ZOOKEEPER || !is_ipv6(member->host)))
+		(!is_zookeeper(entry->scheme) || !is_ipv6(member->host)))
 		return "an entry has more than one port, or an IPv6 address without brackets";
 
 	if (port == end)
@@ -267,9 +282,9 @@ check_entry(const Entry *entry, ZklScheme scheme)
 		 * URL.
 		 */
 		wrong = check_characters(entry->address);
-		return wrong != NULL ? wrong : "a scheme is not one of zookeeper://, etcd://, etcds://, http:// and https://";
+		return wrong != NULL ? wrong : "a scheme is not one of zookeeper://, zookeepers://, etcd://, etcds://, http:// and https://";
 	}
-	if (entry->path.len > 0 && scheme != ZKL_SCHEME_ZOOKEEPER)
+	if (entry->path.len > 0 && !is_zookeeper(scheme))
 		return "there is a path, which etcd does not have (set zklock.root)";
 	wrong = parse_address(entry, &member);
 	if (wrong != NULL || entry->path.len == 0)
@@ -344,7 +359,7 @@ zkl_hosts_check_any(const char *hosts, char *reason, size_t size)
 			snprintf(reason, size, quote[0] != '\0' ? "%s: \"%s\"" : "%s%s", wrong, quote);
 			return false;
 		}
-		if (++n > ZKL_ETCD_MEMBERS_MAX && scheme != ZKL_SCHEME_ZOOKEEPER)
+		if (++n > ZKL_ETCD_MEMBERS_MAX && !is_zookeeper(scheme))
 		{
 			snprintf(reason, size, "there are more than %d hosts", ZKL_ETCD_MEMBERS_MAX);
 			return false;

@@ -4,6 +4,7 @@
  *	  zklock.hosts: which coordinator, and where.
  *
  *		127.0.0.1:2181,db2:2181/chroot		ZooKeeper, which may be said: zookeeper://
+ *		zookeepers://zk1:2281,zk2:2281		ZooKeeper with TLS
  *		etcd://10.0.0.1:2379,10.0.0.2		etcd; also http://
  *		etcds://...							etcd with TLS; also https://
  *
@@ -27,7 +28,8 @@ typedef enum ZklScheme
 {
 	ZKL_SCHEME_ZOOKEEPER = 0,
 	ZKL_SCHEME_ETCD,
-	ZKL_SCHEME_ETCDS
+	ZKL_SCHEME_ETCDS,
+	ZKL_SCHEME_ZOOKEEPERS
 } ZklScheme;
 
 /* Who keeps the locks: etcd with and without TLS are one. */
@@ -57,6 +59,7 @@ typedef struct ZklHostPort
 extern ZklScheme zkl_hosts_scheme(const char *hosts, const char **rest);
 
 extern ZklCoordinatorKind zkl_hosts_kind(const char *hosts);
+extern bool zkl_hosts_use_tls(const char *hosts);
 
 /*
  * Is it a list for its coordinator? If not, "reason" says in what way, as a fragment for a

@@ -49,7 +49,7 @@ read_all(int fd, size_t size, size_t *len)
 static const char *
 with_errno(const char *what)
 {
-	static char text[128];
+	static _Thread_local char text[128];
 
 	snprintf(text, sizeof(text), "%s: %s", what, strerror(errno));
 	return text;
@@ -105,6 +105,34 @@ first_significant_line(const char *text)
 	}
 }
 
+/* A keytab begins with 5 and its version. */
+static bool
+is_keytab(const char *bytes, size_t len)
+{
+	return len >= 2 && bytes[0] == 5 && (bytes[1] == 1 || bytes[1] == 2);
+}
+
+const char *
+zkl_keytab_check(const char *path, uint64_t *hash)
+{
+	const char *wrong;
+	size_t		len;
+	char	   *bytes = zkl_file_read(path, true, &len, &wrong);
+
+	if (bytes == NULL)
+		return wrong;
+	if (!is_keytab(bytes, len))
+		wrong = "is not a keytab, which zklock.sasl = gssapi requires";
+	if (hash != NULL)
+	{
+		*hash = UINT64_C(14695981039346656037); /* FNV-1a */
+		for (size_t i = 0; i < len; i++)
+			*hash = (*hash ^ (unsigned char) bytes[i]) * UINT64_C(1099511628211);
+	}
+	zkl_file_free(bytes, len);
+	return wrong;
+}
+
 const char *
 zkl_credentials_read(const char *path, char line[ZKL_CREDENTIALS_SIZE])
 {
@@ -121,6 +149,8 @@ zkl_credentials_read(const char *path, char line[ZKL_CREDENTIALS_SIZE])
 	line_len = found != NULL ? strcspn(found, "\r\n") : 0;
 	if (zkl_file_is_utf16(bytes, len))
 		wrong = "is encoded in UTF-16; save it as UTF-8";
+	else if (is_keytab(bytes, len))
+		wrong = "is a keytab, which requires ZooKeeper and zklock.sasl = gssapi";
 	else if (found == NULL)
 		wrong = "has only blank lines and comments; it needs a line of the form user:password";
 	else if (memchr(found, ':', line_len) == NULL)

@@ -15,6 +15,7 @@
 
 #include <stdbool.h>
 #include <stddef.h>
+#include <stdint.h>
 
 #include "common/clock.h"
 
@@ -28,7 +29,7 @@
  * The whole file, to be given back with zkl_file_free(); a terminator follows its "*len"
  * bytes. "secret": a file that others can read is refused. Returns NULL when it cannot be
  * had, and then "*wrong" is what is wrong with it: a predicate ("%s is no regular file"),
- * good until the next call. For the main thread only.
+ * good until the thread's next call.
  */
 extern char *zkl_file_read(const char *path, bool secret, size_t *len, const char **wrong);
 
@@ -44,6 +45,12 @@ extern bool zkl_file_is_utf16(const char *bytes, size_t len);
  * it is of no use any more.
  */
 extern const char *zkl_credentials_read(const char *path, char line[ZKL_CREDENTIALS_SIZE]);
+
+/*
+ * Check that zklock.credentials_file is a Kerberos keytab. Returns NULL, or what is wrong with the
+ * file. "*hash", unless NULL, becomes a number that changes with the content.
+ */
+extern const char *zkl_keytab_check(const char *path, uint64_t *hash);
 
 /*
  * Does the user name or the password begin or end with a blank? Such a blank is part of the

@@ -37,6 +37,9 @@ typedef struct AddressList
 	AddressText texts[ZKL_ADDRESSES_MAX];
 } AddressList;
 
+/* "address:port=host" */
+typedef char NamedText[ZKL_ADDRESS_SIZE + HOST_SIZE];
+
 /* The outcome of one lookup. */
 typedef struct Lookup
 {
@@ -210,6 +213,21 @@ write_addresses(AddressList *addresses, char *to)
 		end += sprintf(end, "%s%s", i > 0 ? "," : "", addresses->texts[i]);
 }
 
+/* Returns the texts in one order and each once, as a list that is valid until the next call. */
+static const char *
+list_named(NamedText *texts, int n)
+{
+	static char list[ZKL_ADDRESSES_MAX * sizeof(NamedText)];
+	char	   *end = list;
+
+	list[0] = '\0';
+	qsort(texts, n, sizeof(NamedText), compare_addresses);
+	for (int i = 0; i < n; i++)
+		if (i == 0 || strcmp(texts[i - 1], texts[i]) != 0)
+			end += sprintf(end, "%s%s", i > 0 ? "," : "", texts[i]);
+	return list;
+}
+
 static void *
 resolve_main(void *arg)
 {
@@ -364,6 +382,7 @@ void
 zkl_resolve_result(const char *hosts, ZklSavedAddresses *saved, ZklTime now, ZklResolved *result)
 {
 	AddressList all;
+	NamedText	named[ZKL_ADDRESSES_MAX];
 	char		host[HOST_SIZE];
 	char		port[8];
 	bool		some_resolve = false;
@@ -399,8 +418,12 @@ zkl_resolve_result(const char *hosts, ZklSavedAddresses *saved, ZklTime now, Zkl
 		if (name->known.denied && some_resolve)
 			continue;
 		for (int k = 0; k < name->known.addresses.n && all.n < ZKL_ADDRESSES_MAX; k++)
+		{
+			snprintf(named[all.n], sizeof(NamedText), "%.79s=%.255s", name->known.addresses.texts[k], name->host);
 			memcpy(all.texts[all.n++], name->known.addresses.texts[k], sizeof(AddressText));
+		}
 	}
+	result->named = list_named(named, all.n);
 	result->addresses[0] = '\0';
 	write_addresses(&all, result->addresses);
 }

@@ -59,6 +59,13 @@ typedef struct ZklResolved
 	 * ZooKeeper's library may skip the only server that is alive.
 	 */
 	char		addresses[ZKL_ADDRESSES_MAX * ZKL_ADDRESS_SIZE];
+
+	/*
+	 * "address:port=host,...", with each pair once; valid until the next
+	 * call. A certificate and a principal belong to a host, and several hosts
+	 * can have one address.
+	 */
+	const char *named;
 } ZklResolved;
 
 /* Returns the hash of a name or an address. It is never 0. */

@@ -41,17 +41,20 @@ char	   *zkl_root = NULL;
 /* What others see as the holder's server; part of the member node. Start. */
 char	   *zkl_server_name = NULL;
 
-/* A file with user:password, mode 0600: for ZooKeeper's digest scheme, or of etcd's. Start. */
+/* A file with user:password, mode 0600. With zklock.sasl = gssapi, a keytab. Start. */
 char	   *zkl_credentials_file = NULL;
 
 /*
- * For etcds://, files that are read at each connect: whose signature the members'
+ * For TLS, files that are read at each connect: whose signature the servers'
  * certificates must have ("" = the system's), and with what they know us ("" = not). A
  * relative name begins in the data directory. Reload, superuser.
  */
 char	   *zkl_ssl_ca_file = NULL;
 char	   *zkl_ssl_cert_file = NULL;
 char	   *zkl_ssl_key_file = NULL;
+
+/* The SASL mechanism for ZooKeeper, a ZklSasl. Start. */
+int			zkl_sasl = ZKL_SASL_OFF;
 
 /* Who may touch our nodes: anybody, or holders of the same credentials. Start. */
 int			zkl_acl = ZKL_ACL_OPEN;
@@ -144,6 +147,13 @@ static const char *const coordinator_names[ZKL_COORDINATOR_KINDS] = {
 	[ZKL_COORDINATOR_ETCD] = "etcd"
 };
 
+static const struct config_enum_entry sasl_options[] = {
+	{"off", ZKL_SASL_OFF, false},
+	{"digest-md5", ZKL_SASL_DIGEST_MD5, false},
+	{"gssapi", ZKL_SASL_GSSAPI, false},
+	{NULL, 0, false}
+};
+
 static const struct config_enum_entry acl_options[] = {
 	{"open", ZKL_ACL_OPEN, false},
 	{"creator", ZKL_ACL_CREATOR, false},
@@ -188,7 +198,7 @@ check_hosts(char **newval, void **extra, GucSource source)
 		else
 		{
 			GUC_check_errdetail("In the list of ZooKeeper servers, %s.", reason);
-			GUC_check_errhint("Write it as host:port,host:port/chroot; the chroot may be left out. A list of etcd members begins with etcd:// or etcds://.");
+			GUC_check_errhint("Write it as host:port,host:port/chroot; the chroot may be left out. For TLS, begin with zookeepers://. A list of etcd members begins with etcd:// or etcds://.");
 		}
 		return false;
 	}
@@ -289,7 +299,7 @@ zkl_settings_define(void)
 
 	DefineCustomStringVariable("zklock.hosts",
 							   "Sets the ZooKeeper servers or etcd members to connect to.",
-							   "A comma-separated list of host:port, followed by an optional chroot for ZooKeeper, or preceded by etcd:// or etcds:// for etcd. Switching between ZooKeeper and etcd requires a restart.", &zkl_hosts, ZKL_DEFAULT_HOSTS,
+							   "A comma-separated list of host:port, followed by an optional chroot for ZooKeeper, or preceded by etcd:// for etcd. The schemes zookeepers:// and etcds:// select TLS. Switching between ZooKeeper and etcd requires a restart.", &zkl_hosts, ZKL_DEFAULT_HOSTS,
 							   PGC_SIGHUP, 0, check_hosts, NULL, NULL);
 	DefineCustomStringVariable("zklock.root",
 							   "Sets the ZooKeeper node or etcd key prefix under which locks are stored.",
@@ -301,20 +311,25 @@ zkl_settings_define(void)
 							   PGC_POSTMASTER, 0, check_server_name, NULL, NULL);
 	DefineCustomStringVariable("zklock.credentials_file",
 							   "Location of the file that contains user:password for the coordinator.",
-							   "Its permissions must be 0600 or less.", &zkl_credentials_file, "",
+							   "With zklock.sasl = gssapi, it is a keytab. Its permissions must be 0600 or less.", &zkl_credentials_file, "",
 							   PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
 	DefineCustomStringVariable("zklock.ssl_ca_file",
-							   "Location of the certificate authority file used to verify etcd members.",
+							   "Location of the certificate authority file used to verify the coordinator's servers.",
 							   "An empty string means use the system's certificate authorities.", &zkl_ssl_ca_file, "",
 							   PGC_SIGHUP, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
 	DefineCustomStringVariable("zklock.ssl_cert_file",
-							   "Location of the client certificate file for etcd.",
+							   "Location of the client certificate file for the coordinator.",
 							   NULL, &zkl_ssl_cert_file, "",
 							   PGC_SIGHUP, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
 	DefineCustomStringVariable("zklock.ssl_key_file",
 							   "Location of the private key file for zklock.ssl_cert_file.",
 							   NULL, &zkl_ssl_key_file, "",
 							   PGC_SIGHUP, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
+	DefineCustomEnumVariable("zklock.sasl",
+							 "Sets the SASL mechanism with which the worker authenticates to ZooKeeper.",
+							 "The credentials are in zklock.credentials_file.",
+							 &zkl_sasl, ZKL_SASL_OFF, sasl_options,
+							 PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
 	DefineCustomEnumVariable("zklock.acl",
 							 "Sets the ACL of the nodes that this server creates in ZooKeeper.",
 							 "All servers that share locks need the same credentials for \"creator\".",

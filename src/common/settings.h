@@ -11,6 +11,7 @@
 #define ZKL_SETTINGS_H
 
 #include "common/hosts.h"
+#include "common/sasl.h"
 
 #define ZKL_DEFAULT_HOSTS	"127.0.0.1:2181"
 #define ZKL_DEFAULT_ROOT	"/zklock"
@@ -46,6 +47,7 @@ extern char *zkl_credentials_file;
 extern char *zkl_ssl_ca_file;
 extern char *zkl_ssl_cert_file;
 extern char *zkl_ssl_key_file;
+extern int	zkl_sasl;
 extern int	zkl_acl;
 extern int	zkl_session_timeout;
 extern int	zkl_server_tick_time;

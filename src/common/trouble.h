@@ -31,6 +31,8 @@ typedef enum ZklTrouble
 	ZKL_TROUBLE_NEW_CLUSTER,	/* the cluster ID changed, as after a restore */
 	ZKL_TROUBLE_TLS_FILES,		/* a zklock.ssl_* file is not usable */
 	ZKL_TROUBLE_CREDENTIALS_FILE,	/* zklock.credentials_file is not usable */
+	ZKL_TROUBLE_CERTIFICATE,	/* a ZooKeeper server's certificate, or the
+								 * worker's, was not accepted */
 	ZKL_TROUBLE_LOGIN,			/* credentials are missing or not accepted */
 	ZKL_TROUBLE_PERMISSION,		/* a write is not permitted */
 	ZKL_TROUBLE_FULL,			/* etcd's database is full */
@@ -59,7 +61,7 @@ _Static_assert(ZKL_TROUBLES < 32, "too many causes for a set");
 /* The coordinator's refusals to let the worker write. */
 #define ZKL_TROUBLES_OF_REFUSAL \
 	(ZKL_TROUBLE_BIT(ZKL_TROUBLE_LOGIN) | ZKL_TROUBLE_BIT(ZKL_TROUBLE_PERMISSION) | \
-	 ZKL_TROUBLE_BIT(ZKL_TROUBLE_REFUSED))
+	 ZKL_TROUBLE_BIT(ZKL_TROUBLE_REFUSED) | ZKL_TROUBLE_BIT(ZKL_TROUBLE_CERTIFICATE))
 
 /* The causes that a new lease disproves. */
 #define ZKL_TROUBLES_OF_OUTAGE \

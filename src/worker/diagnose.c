@@ -65,7 +65,9 @@ check_credentials(ZklTime now, bool log)
 {
 	char		line[ZKL_CREDENTIALS_SIZE];
 	char		text[ZKL_TROUBLE_SIZE] = "";
-	const char *wrong = zkl_credentials_file[0] != '\0' ? zkl_credentials_read(zkl_credentials_file, line) : NULL;
+	const char *wrong = zkl_credentials_file[0] == '\0' ? NULL :
+		zkl_sasl == ZKL_SASL_GSSAPI ? zkl_keytab_check(zkl_credentials_file, NULL) :
+		zkl_credentials_read(zkl_credentials_file, line);
 
 	explicit_bzero(line, sizeof(line));
 	if (wrong != NULL)
@@ -113,7 +115,7 @@ report_finding(ZklProbeResult result, const ZklHostPort *server)
 	what = psprintf("%.60s:%s %s", server->host, server->port,
 					result == ZKL_PROBE_ZOOKEEPER ? "is ZooKeeper, not etcd:" :
 					result == ZKL_PROBE_ETCD ? "is etcd, not ZooKeeper:" :
-					"expects TLS, which zklock does not support for ZooKeeper; if it is etcd,");
+					"expects TLS: for ZooKeeper, begin zklock.hosts with zookeepers://; for etcd,");
 	text = psprintf("%s set zklock.hosts = '%s' and restart the server", what, corrected);
 	if (finding[0] == '\0')
 		ereport(LOG, (errmsg("zklock: %s", text)));
@@ -139,7 +141,9 @@ advance_probe(bool connected, ZklTime now)
 		has_connected = true;
 		drop_finding();
 	}
-	if (has_connected)
+
+	/* The probe has no TLS, so it would report that the server expects it. */
+	if (has_connected || zkl_hosts_scheme(hosts, NULL) == ZKL_SCHEME_ZOOKEEPERS)
 		return now + PROBE_PERIOD;
 	if (!probing && now >= next_probe)
 	{

@@ -84,12 +84,14 @@ suggest_other_coordinator(ZklCoordinatorKind kind)
 {
 	bool		to_etcd = kind != ZKL_COORDINATOR_ETCD;
 	ZklCoordinatorKind other = to_etcd ? ZKL_COORDINATOR_ETCD : ZKL_COORDINATOR_ZOOKEEPER;
+	ZklScheme	plain = to_etcd ? ZKL_SCHEME_ETCD : ZKL_SCHEME_ZOOKEEPER;
+	ZklScheme	with_tls = to_etcd ? ZKL_SCHEME_ETCDS : ZKL_SCHEME_ZOOKEEPERS;
 	char		hosts[1024];
 	char	   *text;
 
 	if (is_installed(kind) || !is_installed(other))
 		return false;
-	zkl_hosts_rewrite(zkl_hosts, to_etcd ? ZKL_SCHEME_ETCD : ZKL_SCHEME_ZOOKEEPER, false, hosts, sizeof(hosts));
+	zkl_hosts_rewrite(zkl_hosts, zkl_hosts_use_tls(zkl_hosts) ? with_tls : plain, false, hosts, sizeof(hosts));
 	text = psprintf("only zklock_%s is installed: install postgresql-%s-zklock-%s, or restart with zklock.hosts = '%s'",
 					names[other], PG_MAJORVERSION, names[kind], hosts);
 	zkl_trouble_write(ZKL_TROUBLE_LIBRARY, text);

@@ -54,8 +54,8 @@
 
 PGDLLEXPORT void zklock_worker_main(Datum main_arg);
 
-/* The coordinator's eventfd, and its client library's socket and pipe. */
-#define EXTERNAL_FDS		4
+/* The coordinator's eventfd, its client library's socket and pipe, and a relay's three sockets. */
+#define EXTERNAL_FDS		7
 
 /* A library that cannot be loaded is tried again after this, and then less and less often, ms. */
 #define LOAD_RETRY_MIN_MS	1000
@@ -216,6 +216,7 @@ current_target(void)
 		.root = zkl_root,
 		.server_name = zkl_server_name,
 		.credentials_file = zkl_credentials_file,
+		.sasl = (ZklSasl) zkl_sasl,
 		.creator_only = zkl_acl == ZKL_ACL_CREATOR,
 		.session_timeout = ZKL_MS(zkl_session_timeout_to_ask()),
 		.pid = MyProcPid,

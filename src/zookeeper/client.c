@@ -71,6 +71,7 @@ typedef struct Address
 struct ZklClient
 {
 	zhandle_t  *zh;
+	ZklRelay   *relay;			/* NULL = the library connects to the servers */
 	Address    *addresses;
 	int			naddresses;
 
@@ -467,9 +468,12 @@ free_ring(ZklOp *head)
 	}
 }
 
+/* The library's handle must be closed. */
 static void
 free_client(ZklClient *client)
 {
+	if (client->relay != NULL)
+		zkl_relay_stop(client->relay);
 	free_ring(&client->waiting);
 	free_ring(&client->arrived);
 	pthread_mutex_destroy(&client->mutex);
@@ -730,7 +734,59 @@ zkl_client_peer(ZklClient *client, char *buf, size_t size)
 	Visit		visit = {.client = client, .peer = buf, .peer_size = size};
 
 	buf[0] = '\0';
-	(void) visit_descriptors(ask_peer, &visit);
+	if (client->relay != NULL)
+		zkl_relay_server(client->relay, buf, size);
+	else
+		(void) visit_descriptors(ask_peer, &visit);
+}
+
+/* The two ends of an IPv4 connection, as one of its sockets sees them. */
+typedef struct Ends
+{
+	struct sockaddr_in local;
+	struct sockaddr_in remote;
+	bool		other_is_ours;	/* the other socket belongs to this process */
+} Ends;
+
+static bool
+read_ends(int fd, Ends *ends)
+{
+	socklen_t	len = sizeof(ends->local);
+
+	memset(ends, 0, sizeof(*ends));
+	return getsockname(fd, (struct sockaddr *) &ends->local, &len) == 0 && ends->local.sin_family == AF_INET &&
+		getpeername(fd, (struct sockaddr *) &ends->remote, &len) == 0;
+}
+
+static bool
+is_same_address(const struct sockaddr_in *a, const struct sockaddr_in *b)
+{
+	return a->sin_addr.s_addr == b->sin_addr.s_addr && a->sin_port == b->sin_port;
+}
+
+static void
+find_other_end(int fd, void *arg)
+{
+	Ends	   *accepted = arg;
+	Ends		ends;
+
+	if (read_ends(fd, &ends) && is_same_address(&ends.local, &accepted->remote) && is_same_address(&ends.remote, &accepted->local))
+		accepted->other_is_ours = true;
+}
+
+/*
+ * Does an accepted connection come from this process? No two established connections have the same
+ * ends. One that was reset may have had them, so the state is checked last.
+ */
+static bool
+comes_from_this_process(int fd)
+{
+	Ends		ends;
+	struct tcp_info info;
+	socklen_t	len = sizeof(info);
+
+	return read_ends(fd, &ends) && visit_descriptors(find_other_end, &ends) && ends.other_is_ours &&
+		getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &len) == 0 && info.tcpi_state == TCP_ESTABLISHED;
 }
 
 static void
@@ -810,6 +866,30 @@ zkl_client_open(const char *hosts, int timeout_ms, int64_t session,
 	}
 	watch(client);
 	return client;
+}
+
+ZklClient *
+zkl_client_open_relayed(const ZklRelayTarget *target, const char *chroot, int timeout_ms,
+						int64_t session, const unsigned char password[ZKL_PASSWORD_SIZE])
+{
+	ZklRelay   *relay = zkl_relay_start(target, comes_from_this_process);
+	char	   *hosts = relay != NULL ? zkl_relay_hosts(relay, chroot) : NULL;
+	ZklClient  *client = hosts != NULL ? zkl_client_open(hosts, timeout_ms, session, password) : NULL;
+	int			save_errno = errno;
+
+	free(hosts);
+	if (client != NULL)
+		client->relay = relay;
+	else if (relay != NULL)
+		zkl_relay_stop(relay);
+	errno = save_errno;
+	return client;
+}
+
+bool
+zkl_client_next_failure(ZklClient *client, ZklFailure *failure)
+{
+	return client->relay != NULL && zkl_relay_next_failure(client->relay, failure);
 }
 
 /* A thread that cuts the connection unless it is told within a second that

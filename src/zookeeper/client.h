@@ -26,6 +26,7 @@
 #include "common/clock.h"
 #include "common/nodedata.h"
 #include "zookeeper/queue.h"
+#include "zookeeper/relay/relay.h"
 
 #define ZKL_PASSWORD_SIZE	16	/* of a ZooKeeper session; the protocol's */
 
@@ -145,6 +146,13 @@ typedef struct ZklOp
  */
 extern ZklClient *zkl_client_open(const char *hosts, int timeout_ms, int64_t session,
 								  const unsigned char password[ZKL_PASSWORD_SIZE]);
+
+/* The same through a relay, which lives as long as the client. */
+extern ZklClient *zkl_client_open_relayed(const ZklRelayTarget *target, const char *chroot, int timeout_ms,
+										  int64_t session, const unsigned char password[ZKL_PASSWORD_SIZE]);
+
+/* Get a failure of the client's relay that was not reported yet. Returns false if there is none. */
+extern bool zkl_client_next_failure(ZklClient *client, ZklFailure *failure);
 
 /* Close: ends the ZooKeeper session if connected. A frozen server gets a second
  * to say goodbye, then the connection is cut. Pending records are freed. */

@@ -79,14 +79,7 @@ explain_error(Zk *zk, const char *line)
 		case EPIPE:
 			if (zk->wants_credentials)
 			{
-				/*
-				 * The digest scheme admits any password, so credentials rule
-				 * it out.
-				 */
-				zk_trouble(zk, ZKL_TROUBLE_CONNECTION, "");
-				zk_no_connection(zk, ZKL_TROUBLE_LOGIN, zk->target.credentials_file[0] != '\0' ?
-								 "the servers require SASL or another scheme that zklock does not support; it supports only digest (see sessionRequireClientSASLAuth and enforce.auth.schemes)" :
-								 "the servers require every client to authenticate: set zklock.credentials_file if enforce.auth.schemes includes digest; zklock does not support SASL");
+				zk_security_report_demand(zk);
 				return;
 			}
 			snprintf(text, sizeof(text), "%s %s", server,
@@ -117,6 +110,9 @@ relay_log_lines(Zk *zk)
 		/* a line that is suppressed has to stay new */
 		ZklCauses	causes = zk->causes;
 
+		/* such a line names the relay's port, and the relay knows the cause */
+		if (zk_is_relayed(zk) && strncmp(line, "Socket ", 7) == 0)
+			severity = 'I';
 		/* without a handle it is of the one before, whose end was explained */
 		if (severity == 'E' && zk->link != LINK_CONNECTED && zk->link != LINK_NONE)
 			explain_error(zk, line);
@@ -157,6 +153,7 @@ tick(Zk *zk, ZklTime now)
 	zk_suspects_send(zk, now);
 	zk_namesakes_send(zk, now);
 	zk_contenders_tick(zk, now);
+	zk_security_tick(zk);
 }
 
 /* When does run() want to be called again, if nothing comes in before? */
@@ -190,6 +187,7 @@ run(Zk *zk)
 	zk_questions_send(zk, now);
 	until = zk_send_wanted(zk);
 	relay_log_lines(zk);
+	zk_security_report_failures(zk, now);
 	if (zk->requests > MAX_REQUESTS)
 		snprintf(zk_event(zk, ZKL_EVENT_CANNOT_GO_ON)->text, ZKL_TROUBLE_SIZE,
 				 "restarting the worker before the client library's request numbers run out");
@@ -370,6 +368,7 @@ attach(const ZklTarget *target, ZklTime now, bool *goes_on)
 	zk->log_budget = LOG_LINES_PER_PERIOD;
 	if (zkl_client_eventfd() < 0)
 		zk_fail(target->host, "could not create an eventfd");
+	zk_security_attach(zk, target);
 	zk_contenders_init(zk);
 	zk_session_attach(zk, now, goes_on);
 	zk_suspects_init(zk);
@@ -391,6 +390,8 @@ reload(Zk *zk, const ZklTarget *target)
 	if (strncmp(old_hosts, zk->hosts, Max(strcspn(old_hosts, "/"), strcspn(zk->hosts, "/"))) != 0)
 		snprintf(zk_event(zk, ZKL_EVENT_CANNOT_GO_ON)->text, ZKL_TROUBLE_SIZE,
 				 "zklock.hosts changed, restarting the worker with the same ZooKeeper session");
+	else
+		zk_security_reload(zk, target);
 	free(old_hosts);
 }
 

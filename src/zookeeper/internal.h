@@ -5,6 +5,7 @@
  *
  *	ensemble.c		the functions of coordinator.h, events, log lines
  *	session.c		connecting, the member node and its heartbeats, the session's end
+ *	security.c		the settings for TLS and SASL, and their failures; relay/ does the work
  *	contenders.c	slots: one queue machine for each, and the paths that concern it
  *	send.c			what the machines want, singly or in batches
  *	questions.c		what backends ask of the ensemble
@@ -207,6 +208,14 @@ typedef struct ChildList
 	ZklTime		used_at;
 } ChildList;
 
+typedef struct Security
+{
+	bool		tls;			/* zookeepers:// */
+	ZklTlsFiles in_use;			/* by this worker's relays; never changed */
+	ZklTlsFiles configured;		/* by the latest reload */
+	char		fault[192];		/* what is wrong with those; "" = nothing */
+} Security;
+
 struct ZklCoordinator
 {
 	ZklTarget	target;
@@ -215,10 +224,13 @@ struct ZklCoordinator
 
 	ZklEvents	events;
 
+	/* security.c */
+	Security	security;
+
 	/* session.c: the way there */
 	LinkState	link;
 	ZklClient  *client;			/* NULL if LINK_NONE */
-	char	   *addresses;		/* the newest, NULL = none yet */
+	char	   *addresses;		/* the newest, NULL = none yet; for a relay, with their hosts */
 	char	   *client_addresses;	/* that the client was given */
 	bool		has_connected;	/* the client has: it may remember a zxid */
 	ZklTime		opened_at;
@@ -376,6 +388,16 @@ extern void zk_heartbeat_if_due(Zk *zk, ZklTime now);
 extern void zk_lease_release_held_back(Zk *zk);
 extern ZklTime zk_patience(const Zk *zk);
 extern const char *zk_chroot_of(const char *hosts);
+
+/* security.c */
+extern bool zk_is_relayed(const Zk *zk);
+extern ZklRelayTarget zk_relay_target(const Zk *zk);
+extern bool zk_security_is_possible(Zk *zk);
+extern void zk_security_attach(Zk *zk, const ZklTarget *target);
+extern void zk_security_reload(Zk *zk, const ZklTarget *target);
+extern void zk_security_tick(Zk *zk);
+extern void zk_security_report_demand(Zk *zk);
+extern void zk_security_report_failures(Zk *zk, ZklTime now);
 
 /* contenders.c */
 extern void zk_contenders_init(Zk *zk);

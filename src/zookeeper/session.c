@@ -240,7 +240,7 @@ lose_client(Zk *zk)
 
 /*
  * One line of the credentials file, "user:password". Returns false, with the
- * trouble written down, when there should be one and it cannot be had.
+ * trouble written down, when there should be one and it cannot be had. A keytab is only checked.
  */
 static bool
 read_credentials(Zk *zk, char line[ZKL_CREDENTIALS_SIZE], ZklTime now)
@@ -252,7 +252,7 @@ read_credentials(Zk *zk, char line[ZKL_CREDENTIALS_SIZE], ZklTime now)
 	line[0] = '\0';
 	if (path[0] == '\0')
 		return true;
-	wrong = zkl_credentials_read(path, line);
+	wrong = zk->target.sasl == ZKL_SASL_GSSAPI ? zkl_keytab_check(path, NULL) : zkl_credentials_read(path, line);
 	if (wrong == NULL)
 	{
 		zk_trouble(zk, ZKL_TROUBLE_CREDENTIALS_FILE, "");
@@ -271,15 +271,18 @@ open_client(Zk *zk, ZklTime now)
 	Survivor   *survivor = zk->survivor;
 	char		credentials[ZKL_CREDENTIALS_SIZE];
 	char	   *hosts;
+	ZklRelayTarget relayed = zk_relay_target(zk);
+	int			timeout_ms = (int) (zk->target.session_timeout / 1000);
 
 	assert(zk->link == LINK_NONE && zk->addresses != NULL);
 	zk->retry_at = now + RETRY_PERIOD;
-	if (!read_credentials(zk, credentials, now))
+	if (!zk_security_is_possible(zk) || !read_credentials(zk, credentials, now))
 		return;
 	hosts = zk_alloc(zk, strlen(zk->addresses) + strlen(zk->chroot) + 1);
 	sprintf(hosts, "%s%s", zk->addresses, zk->chroot);
-	zk->client = zkl_client_open(hosts, (int) (zk->target.session_timeout / 1000),
-								 survivor->session, survivor->password);
+	zk->client = zk_is_relayed(zk) ?
+		zkl_client_open_relayed(&relayed, zk->chroot, timeout_ms, survivor->session, survivor->password) :
+		zkl_client_open(hosts, timeout_ms, survivor->session, survivor->password);
 	if (zk->client == NULL)
 	{
 		zk_log(zk, NULL, "zklock: could not start the ZooKeeper client library: %m");
@@ -289,7 +292,7 @@ open_client(Zk *zk, ZklTime now)
 	{
 		zk->link = survivor->session != 0 && survivor->incarnation != zk->target.incarnation ?
 			LINK_CLEARING : LINK_CONNECTING;
-		if (credentials[0] != '\0')
+		if (credentials[0] != '\0' && zk->target.sasl == ZKL_SASL_OFF)
 			(void) zk_sent(zk, zkl_client_add_digest(zk->client, credentials), now);
 	}
 	explicit_bzero(credentials, sizeof(credentials));
@@ -672,7 +675,7 @@ look_up_hosts(Zk *zk, ZklTime now)
 	{
 		if (zk->addresses == NULL)
 			zk_trouble(zk, ZKL_TROUBLE_LOOKUP, "");
-		take_addresses(zk, resolved.addresses);
+		take_addresses(zk, zk_is_relayed(zk) ? resolved.named : resolved.addresses);
 	}
 	else if (zk->link == LINK_NONE && resolved.error != NULL)
 		zk_no_connection(zk, ZKL_TROUBLE_LOOKUP, resolved.error);
@@ -856,6 +859,7 @@ note_write(Zk *zk, const ZklOp *op, ZklTime now)
 	if (zk->handshakes != 0 && zk->link == LINK_CONNECTED)
 	{
 		zk_trouble(zk, ZKL_TROUBLE_CONNECTION, "");
+		zk_trouble(zk, ZKL_TROUBLE_CERTIFICATE, "");
 		zk_trouble(zk, ZKL_TROUBLE_LOGIN, "");
 	}
 	zk->written_at = now;
@@ -949,7 +953,7 @@ tell_refusal(Zk *zk, const char *what, int rc)
 
 	snprintf(text, sizeof(text), "ZooKeeper does not permit creating %s: %s%s", what, zkl_rc_text(rc),
 			 rc == ZKL_RC_INVALIDACL && zk->target.creator_only && zk->target.credentials_file[0] == '\0' ?
-			 "; zklock.acl = creator requires zklock.credentials_file" : "");
+			 "; zklock.acl = creator requires zklock.credentials_file or a client certificate" : "");
 	/* a parent that was missing may exist now */
 	zk_trouble(zk, ZKL_TROUBLE_REFUSED, "");
 	zk_trouble(zk, rc == ZKL_RC_NOAUTH || rc == ZKL_RC_INVALIDACL ? ZKL_TROUBLE_PERMISSION : ZKL_TROUBLE_REFUSED, text);
