@@ -35,6 +35,9 @@ my @java_flags = qw(
 my $class_path = $ENV{ZKLOCK_ZOOKEEPER_CLASSPATH}
   || '/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar';
 
+# TLS needs these, and Debian's zookeeper.jar does not list them.
+use constant TLS_JARS => join ':', map { "/usr/share/java/netty-$_.jar" } qw(codec resolver transport-native-unix-common);
+
 =pod
 
 =over
@@ -47,8 +50,19 @@ The options of ZkCluster, and
 	min_session	minSessionTimeout in milliseconds (default two ticks)
 	extra		further lines of zoo.cfg: { name => value }
 	java		further flags of the JVM: [ ... ]
+	class_path	where Java finds ZooKeeper
+
+With ZKLOCK_SECURE=1 in the environment, the ensemble has TLS and Kerberos; see ZkSecureEnsemble.
 
 =cut
+
+sub new
+{
+	my ($class, %opt) = @_;
+	return $class->SUPER::new(%opt) unless $ENV{ZKLOCK_SECURE} && $class eq __PACKAGE__;
+	require ZkSecureEnsemble;
+	return ZkSecureEnsemble->new_forced(%opt);
+}
 
 sub product { return 'ZooKeeper'; }
 
@@ -60,17 +74,18 @@ sub _defaults
 		init_limit => 10,
 		min_session => undef,
 		extra => {},
-		java => []);
+		java => [],
+		class_path => $class_path);
 }
 
-sub class_path { return $class_path; }
+sub class_path { my ($self) = @_; return $self->{class_path}; }
 
 sub _command
 {
 	my ($self, $node) = @_;
 	# Without fsync, data stays in the page cache, which outlives a killed process.
 	my $sync = '-Dzookeeper.forceSync=' . ($self->{fsync} ? 'yes' : 'no');
-	return ('java', @java_flags, $sync, @{ $self->{java} }, '-cp', $class_path,
+	return ('java', @java_flags, $sync, @{ $self->{java} }, '-cp', $self->class_path,
 		'org.apache.zookeeper.server.quorum.QuorumPeerMain', "$self->{dir}/$node/zoo.cfg");
 }
 

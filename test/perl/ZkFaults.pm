@@ -42,17 +42,18 @@ sub start_chaos_coordinator
 		etcd => { fsync => 1, quota => QUOTA, args => [ '--bcrypt-cost', 4 ] })->start;
 
 	# etcd starts with authentication. The servers' credentials stay valid through all faults.
-	my $credentials = '';
+	my $settings = '';
 	if (on_etcd())
 	{
-		$credentials = PostgreSQL::Test::Utils::tempdir() . '/credentials';
+		my $credentials = PostgreSQL::Test::Utils::tempdir() . '/credentials';
 		write_file($credentials, "chaos:secret\n");
 		chmod 0600, $credentials;
 		$zk->add_user('chaos', 'secret', ROOT . '/');
 		$zk->enable_auth('root');
+		$settings = "zklock.credentials_file = '$credentials'";
 	}
 	return ($zk, <<"END");
-zklock.credentials_file = '$credentials'
+$settings
 zklock.session_timeout = 4s
 restart_after_crash = on
 log_min_messages = warning
@@ -222,6 +223,12 @@ $faults{'disk of a node frozen'} = sub {
 	$still{$n} = 1;
 	return (sub { $zk->thaw_disk($n); delete $still{$n} }, pick(2, 7, 7) + rand 3);
 } if on_etcd() && !EtcdCluster::cannot_freeze_disk();
+
+# With TLS and Kerberos; see ZkSecureEnsemble.
+$faults{'KDC frozen'} = sub {
+	$zk->security->freeze_kdc;
+	return sub { $zk->security->thaw_kdc };
+} if !on_etcd() && $ENV{ZKLOCK_SECURE};
 
 # Write until etcd raises NOSPACE, keep the alarm for a while, then recover as doc/etcd.md says. The last
 # writes are small, so that a write of zklock's can be the one that crosses the quota.

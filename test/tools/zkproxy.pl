@@ -3,7 +3,7 @@
 # zkproxy.pl - the network that fails on request.
 #
 #	zkproxy.pl CONTROL_SOCKET ROUTE...
-#	ROUTE is NAME=LISTEN_HOST:PORT=TARGET_HOST:PORT[=raw|=OLD_PORT/NEW_PORT|=h2|=from/DIRECTORY]
+#	ROUTE is NAME=LISTEN_HOST:PORT=TARGET_HOST:PORT[=raw|=OLD_PORT/NEW_PORT|=h2|=from/DIRECTORY|=tls/PEM_FILE]
 #
 # Stands between a client of ZooKeeper or etcd and a server, or between two servers, and
 # does what a real network does at the worst moment. Killing a process or closing
@@ -64,6 +64,9 @@
 # A route marked raw carries the protocol between servers, or TLS, which has no frames to
 # look into: lose_* do nothing there.
 #
+# A route marked tls decrypts what it carries and encrypts it again, with the key and the certificate of
+# that file towards both sides. All commands work there.
+#
 # A route marked h2 carries etcd's protocol. OP is create, delete, move, read, heartbeat, grant,
 # revoke, watch or authenticate there (see EtcdWire.pm), and without it any of the first six. There
 # are no handshakes of sessions: only_handshakes lets through what keeps a connection alive, and
@@ -98,6 +101,7 @@ use constant {
 	OP_PING => 11,
 	OP_AUTH => 100,
 	OP_SET_WATCHES => 101,
+	OP_SASL => 102,
 	OP_SET_WATCHES2 => 105,
 	# of Linux
 	AF_NETLINK => 16,
@@ -146,7 +150,8 @@ sub new_route
 		name => $name,
 		listen => $listen,
 		target => $target,
-		raw => defined $kind && $kind ne 'h2',
+		raw => defined $kind && $kind !~ m{^(?:h2$|tls/)},
+		pem => ($kind // '') =~ m{^tls(/.*)} && require ZkTlsFilter ? substr($kind, 3) : undef,
 		h2 => ($kind // '') eq 'h2',
 		rewrite => ($kind // '') =~ m{^(\d+)/(\d+)$} ? [ $1, $2 ] : undef,
 		mode => 'pass',
@@ -263,6 +268,7 @@ sub accept_client
 		unframed => 0,
 		wire => $route->{h2} ? EtcdWire->new : undef,
 		lost_stream => undef,
+		tls => $route->{pem} ? [ map { ZkTlsFilter->new($route->{pem}, $_) } 1, 0 ] : undef,
 	};
 	$connections{$id} = $conn;
 	return reset_connection($conn) unless $server;
@@ -356,8 +362,15 @@ sub take_in
 		return pass_eof($conn);
 	}
 
+	if ($conn->{tls})
+	{
+		$bytes = $conn->{tls}[$side]->decrypt($bytes);
+		# the next step of the TLS handshake
+		$conn->{out}[$side] .= encrypted($conn, $side, '');
+	}
 	my $forward = $side == 0 ? client_bytes($conn, $bytes) : server_bytes($conn, $bytes);
 	return unless exists $connections{ $conn->{id} };
+	$forward = encrypted($conn, 1 - $side, $forward);
 	my $delay = $conn->{route}{delay}[ 1 - $side ];
 	if ($delay || @{ $conn->{late}[ 1 - $side ] })
 	{
@@ -368,6 +381,13 @@ sub take_in
 	$conn->{out}[ 1 - $side ] .= $forward;
 	flush_out($conn, 1 - $side) if length $conn->{out}[ 1 - $side ] && !$conn->{connecting};
 	return;
+}
+
+# The bytes that carry this data to a side.
+sub encrypted
+{
+	my ($conn, $side, $data) = @_;
+	return $conn->{tls} ? $conn->{tls}[$side]->encrypt($data) : $data;
 }
 
 # What was delayed for long enough goes on. Returns the seconds until there is more to do, or
@@ -520,7 +540,7 @@ sub server_bytes
 				next;
 			}
 			# The replies before it were the client's; it had better get them.
-			syswrite $conn->{socket}[0], $conn->{out}[0] . $forward;
+			syswrite $conn->{socket}[0], $conn->{out}[0] . encrypted($conn, 0, $forward);
 			$route->{fired}++;
 			reset_connection($conn);
 			return '';
@@ -654,6 +674,7 @@ sub counts
 	return $type == $op if defined $op;
 	return $type != OP_PING
 	  && $type != OP_AUTH
+	  && $type != OP_SASL
 	  && $type != OP_SET_WATCHES
 	  && $type != OP_SET_WATCHES2;
 }

@@ -1,0 +1,84 @@
+# Each mistake in the settings for TLS or DIGEST-MD5 grants no lock, and zk_session.trouble names it.
+# Correcting the file or reloading is enough, and a reload keeps the session.
+
+use strict;
+use warnings;
+
+use PostgreSQL::Test::Utils;
+use Test::More;
+use ZkSecureTest;
+use ZkTest;
+
+zookeeper_only('TLS and SASL of ZooKeeper');
+
+my %users = (latin => "p\xc3\xa4ssword", wide => "p\xc3\xa4\xe2\x82\xac:s", "n\xc3\xa4me" => 'plain-ascii');
+my $zk = secure_ensemble(tls => 1, sasl => 'digest-md5', users => \%users);
+my $security = $zk->security;
+my ($secure, $plain) = map { $zk->port(1, $_) } qw(secure client);
+sub hosts { my ($list) = @_; return "zklock.hosts = '$list'"; }
+sub credentials { my ($line) = @_; return $security->secret('credentials', "$line\n"); }
+
+$security->certificate('stranger', ca => 'other');
+my $node = secure_server('a', $zk, $security->tls_settings(ca => 'other'));
+refuses($node, qr/^zk1\.test:\d+: the server's certificate was not accepted/, 'another CA');
+like((timed_query($node, q{SELECT zk_lock_acquire('x', timeout => '200 ms')}))[0], qr/was not accepted/, 'the error has the cause too');
+
+foreach my $mistake (
+	[ "the system's CAs", "zklock.ssl_ca_file = ''", qr/certificate was not accepted/ ],
+	[ 'another name', hosts("zookeepers://other.test:$secure"), qr/other\.test:$secure: .*hostname mismatch/ ],
+	[ 'an address for the name', hosts("zookeepers://127.0.0.1:$secure"), qr/IP address mismatch/ ],
+	[ 'no client certificate', $security->tls_settings(client => ''), qr/zklock\.ssl_cert_file/ ],
+	[ 'a client certificate of another CA', $security->tls_settings(client => 'stranger'), qr/zklock\.ssl_cert_file/ ],
+	[ 'a missing file', "zklock.ssl_key_file = 'missing.key'", qr/^zklock\.ssl_key_file "missing\.key" could not be opened/ ],
+	[ 'TLS to the plain port', hosts("zookeepers://zk1.test:$plain"), qr/without TLS does \(zookeeper:/ ],
+	[ 'no TLS to the secure port', hosts("zk1.test:$secure"), qr/zookeepers:/ ])
+{
+	my ($what, $settings, $pattern) = @$mistake;
+	reload_with($node, $settings);
+	refuses($node, $pattern, $what);
+}
+is(session_field($node, 'connects'), 0, 'none of these has reached the session handshake');
+
+credentials('zklock:wrong-password');
+reload_with($node, '');
+refuses($node, qr/refused the SASL user name or password/, 'a wrong password');
+chmod 0644, credentials('zklock:wrong-password');
+refuses($node, qr/zklock\.credentials_file is accessible by others/, 'a public credentials file');
+credentials('zklock:' . ZkSecurity::PASSWORD);
+connects($node, 'the corrected file');
+
+my $holder = ZkTest::Session->new($node);
+$holder->query(q{SELECT zk_lock_acquire('kept')});
+foreach my $user (sort keys %users)
+{
+	credentials("$user:$users{$user}");
+	reconnects($node, sub { $zk->proxy(1, 'cut') }, 'credentials that are not ASCII');
+}
+
+# An unusable file must not cost the open connection.
+my $before = session_field($node, 'worker_pid, connects');
+reload_with($node, "zklock.ssl_ca_file = 'later.crt'", same_worker => 1);
+ok(eventually(sub { session_field($node, 'trouble') =~ /ssl_ca_file "later\.crt" could not be opened/ }), 'a reload reports an unusable file');
+is(session_field($node, 'worker_pid, connects'), $before, 'and keeps the connection');
+reconnects($node, sub { symlink $security->authority, $node->data_dir . '/later.crt' or die $! }, 'the file appears');
+connects($node, 'the file appears');
+
+reconnects($node, sub { reload_with($node, hosts("zookeepers://other.test:$secure,zk1.test:$secure")) }, 'two names with one address');
+reconnects($node, sub { reload_with($node, hosts("ZooKeepers://zk1.test.:$secure/")) }, 'an absolute name');
+reconnects($node, sub { reload_with($node, hosts("zk1.test:$plain")) }, 'from TLS to the plain port');
+is(session_field($node, 'coordinator_server'), "127.0.0.1:$plain", 'the view shows the server, and not the relay');
+reconnects($node, sub { reload_with($node, '') }, 'and back');
+is($holder->query('SELECT state FROM zk_locks'), 'held', 'the lock was kept all the time');
+$holder->quit;
+
+restart_with($node, 'zklock.sasl = off');
+refuses($node, qr/the servers require .*zklock\.sasl/, 'no SASL');
+restart_with($node, "zklock.credentials_file = ''");
+refuses($node, qr/requires zklock\.credentials_file/, 'no credentials file');
+restart_with($node, "zklock.sasl = off\n" . hosts("zk1.test:$secure"));
+refuses($node, qr/zookeepers:/, 'neither TLS nor SASL to the secure port');
+
+my ($key) = slurp_file($security->certificate('zklock') . '.key') =~ /^([^-].{30})/m;
+keeps_secrets($node, ZkSecurity::PASSWORD, 'wrong-password', values %users, $key);
+$node->stop;
+done_testing();

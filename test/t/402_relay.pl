@@ -1,0 +1,98 @@
+# The relay's port serves only the worker, and exists only with TLS or SASL. The relay forwards large
+# packets, needs few descriptors, and does not let a refused holder keep its lock.
+
+use strict;
+use warnings;
+
+use IO::Select;
+use IO::Socket::INET;
+use PostgreSQL::Test::Utils;
+use Test::More;
+use ZkSecureTest;
+use ZkTest;
+
+zookeeper_only('the relay is for ZooKeeper');
+
+my $patience = $PostgreSQL::Test::Utils::timeout_default;
+my $zk = secure_ensemble(tls => 1, sasl => 'digest-md5', named => 0);
+my $security = $zk->security;
+my $node = secure_server('a', $zk);
+connects($node, 'at first');
+
+# The addresses on which the server's worker listens, in the notation of /proc
+sub listening
+{
+	my ($server) = @_;
+	my $worker = worker_of($server);
+	my %own = map { (readlink($_) // '') =~ /^socket:\[(\d+)\]/ ? ($1 => 1) : () } glob "/proc/$worker/fd/*";
+	return map { $_->[1] } grep { $_->[3] eq '0A' && $own{ $_->[9] } } map { [split] } split /\n/, slurp_file("/proc/$worker/net/tcp");
+}
+
+my @addresses = listening($node);
+like("@addresses", qr/^(?:0100007F|7F000001):\w{4}$/, 'the worker has one port, on loopback');
+my $port = hex((split /:/, $addresses[0])[1]);
+
+# Send a session handshake to the port. Returns what comes back.
+sub call_port
+{
+	my $socket = IO::Socket::INET->new("127.0.0.1:$port") or die "cannot connect: $!";
+	local $SIG{PIPE} = 'IGNORE';
+	syswrite $socket, pack 'N/a', pack 'x12 N x8 N/a x', 10000, "\0" x 16;
+	IO::Select->new($socket)->can_read($patience) or die 'the relay keeps the connection open';
+	sysread $socket, my $bytes, 100;
+	return $bytes // '';
+}
+
+my $connects = session_field($node, 'connects');
+is(join('', map { call_port() } 1 .. 200), '', 'another process gets no byte while the worker is connected');
+is(session_field($node, 'connects'), $connects, "and does not disturb the worker's connection");
+
+# The library pauses before it connects again. The relay is idle then, and the server is in reach.
+my $received = '';
+reconnects($node, sub { $zk->proxy(1, 'cut'); $received .= call_port() foreach 1 .. 200 }, 'calls during a reconnection') foreach 1 .. 3;
+is($received, '', 'another process gets no byte then either');
+
+$connects = session_field($node, 'connects');
+my $holder = ZkTest::Session->new($node);
+$holder->query(q{SELECT zk_locks_acquire(array_agg(repeat('b', 100) || '/' || repeat('c', 100) || i)) FROM generate_series(1, 200) i}, $patience);
+is(sql($node, q{SELECT count(*) FROM zk_locks WHERE name LIKE 'bb%' AND state = 'held'}), 200, 'batches that exceed a TLS record');
+$holder->quit;
+
+# The worker lowers its limit of descriptors to three while it replaces the library's handle.
+my $worker = worker_of($node);
+my ($limit) = slurp_file("/proc/$worker/limits") =~ /^Max open files\s+(\w+)/m;
+system_or_bail('prlimit', '--pid', $worker, '--nofile=3:');
+my $heartbeats = session_field($node, 'heartbeats');
+ok(eventually(sub { session_field($node, 'heartbeats') > $heartbeats + 3 }), 'heartbeats pass with a limit of three descriptors');
+system_or_bail('prlimit', '--pid', $worker, "--nofile=$limit:");
+is(session_field($node, 'connects'), $connects, 'all on one connection');
+
+my $file = $security->secret('holder.credentials', 'zklock:' . ZkSecurity::PASSWORD);
+my $other = secure_server('b', $zk, "zklock.hosts = '" . $zk->direct_hosts . q{'});
+restart_with($node, "zklock.credentials_file = '$file'\nzklock.session_timeout = 6s");
+connects($_, 'with its own password, ' . $_->name) foreach $node, $other;
+$security->secret('holder.credentials', 'zklock:revoked');
+lose_session_at_reconnect($zk, $node, $other, 'a refused password');
+$security->secret('holder.credentials', 'zklock:' . ZkSecurity::PASSWORD);
+connects($node, 'the right password again');
+like(log_since($node, 0), qr/reinitializing the client library/, "the library's handle was replaced meanwhile");
+ok(eventually(sub { listening($node) == 1 }), 'the ports of the earlier handles are closed');
+keeps_secrets($node, ZkSecurity::PASSWORD, 'revoked');
+
+# The probe for the other coordinator would send HTTP and an invalid ClientHello.
+my $listener = IO::Socket::INET->new(LocalAddr => '127.0.0.1', Listen => 10, Timeout => $patience) or die "cannot listen: $!";
+restart_with($other, "zklock.session_timeout = 6s\nzklock.hosts = 'zookeepers://127.0.0.1:" . $listener->sockport . q{'});
+my @lengths = map {
+	my $socket = $listener->accept or die 'the worker does not connect';
+	sysread $socket, my $bytes, 4096;
+	$bytes =~ /^\x16\x03/ ? length $bytes : 0;
+} 1 .. 10;
+is_deeply([ grep { $_ < 100 } @lengths ], [], 'an address in zookeepers:// gets only TLS');
+close $listener;
+
+restart_with($other, "zklock.sasl = off\nzklock.hosts = '127.0.0.1:" . $zk->port(1, 'client') . q{'});
+ok(eventually(sub { session_field($other, 'connects') > 0 }), 'without TLS and SASL, the library connects');
+is(scalar(listening($other)), 0, 'and there is no relay');
+
+$_->stop foreach $node, $other;
+done_testing();
