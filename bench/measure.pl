@@ -29,6 +29,7 @@ my @sections = (
 	single => 'one backend, acquire and release, beside everything else',
 	many => '64 backends, each its own lock',
 	handover => '16 and 64 waiters on one lock',
+	tls => 'ZooKeeper with TLS: a free lock, and 64 backends',
 	network => 'a round trip of 2 ms: a free lock, a handover, 100 locks at once',
 	commit => 'what a lock adds to COMMIT',
 	thousand => '1,000 waiters on one lock, on two servers',
@@ -50,7 +51,7 @@ my @wanted = grep { !/=/ } @ARGV;
 @coordinators = split /,/, $opt{coordinators};
 $full = $opt{full};
 $most_nodes = $full ? $opt{nodes} : 1;
-@wanted = qw(single many handover network commit held instructions) unless $full || $opt{against};
+@wanted = qw(single many handover tls network commit held instructions) unless $full || $opt{against};
 
 STDERR->autoflush;
 # exit() and not the default: the ENDs stop the servers.

@@ -19,6 +19,8 @@ use BenchRuns;
 use BenchServer;
 use EtcdCluster;
 use ZkEnsemble;
+use ZkSecureEnsemble;
+use ZkSecurity;
 
 our @EXPORT = qw($seconds $runs @coordinators $most_nodes $full $work
   stage progress take_turns start_ensemble ensemble stop_ensembles curator kazoo bare go_etcd cycle zklock);
@@ -64,8 +66,8 @@ sub take_turns
 	return { map { $_ => { %{ medians(@{ $all{$_} }) }, all => $all{$_} } } @names };
 }
 
-# start_ensemble($kind, $nodes, $name, $megabytes): zookeeper or etcd, with so many nodes. As in
-# production, so with fsync; ZooKeeper with the full JIT and a tickTime of 2 s. $megabytes is
+# start_ensemble($kind, $nodes, $name, $megabytes): zookeeper, zookeepers (with TLS) or etcd, with so many
+# nodes. As in production, so with fsync; ZooKeeper with the full JIT and a tickTime of 2 s. $megabytes is
 # ZooKeeper's heap or etcd's quota; without it they are no worry.
 sub start_ensemble
 {
@@ -73,8 +75,9 @@ sub start_ensemble
 	my @common = (nodes => $nodes, name => $name, fsync => 1);
 	progress("starting $kind, nodes: $nodes");
 	return EtcdCluster->new(@common, quota => ($megabytes // 0) * 2**20, args => ['--enable-pprof'])->start if $kind eq 'etcd';
-	return ZkEnsemble->new(@common,
-		java => [ '-Xmx' . ($megabytes // 512) . 'm', '-XX:TieredStopAtLevel=4', '-Dzookeeper.preAllocSize=65536' ])->start;
+	push @common, java => [ '-Xmx' . ($megabytes // 512) . 'm', '-XX:TieredStopAtLevel=4', '-Dzookeeper.preAllocSize=65536' ];
+	return ZkSecureEnsemble->new(@common, security => ZkSecurity->new, tls => 1)->start if $kind eq 'zookeepers';
+	return ZkEnsemble->new(@common)->start;
 }
 
 # ensemble($kind, $nodes): such a one, the same for all who ask. ZooKeeper is used for a while, or the
@@ -138,14 +141,18 @@ sub peer_result
 # Curator, kazoo, the bare C client; and Go's Mutex or etcd's lock service. $which: own (a lock for
 # each client) or one (the same for all); for Curator and Go's Mutex also handover and hundred.
 #
-# One JVM serves all of Curator's measurements, so that short runs measure compiled code.
-my ($from_curator, $to_curator);
+# One JVM serves all of Curator's measurements, so that short runs measure compiled code. Another one
+# serves those with TLS.
+my %curators;
 
 sub curator
 {
 	my ($zk, $which, $clients, $for) = @_;
-	open2($from_curator, $to_curator, 'java', '-Xmx512m', '-cp', $ENV{ZKLOCK_BENCH_CLASSPATH}, 'CuratorBench') unless $to_curator;
-	$to_curator->printflush(join(' ', $zk->hosts, $which, $clients, $for, $warm_up) . "\n");
+	my @tls = $zk->{tls} ? $zk->security->java_tls_options : ();
+	my $jvm = $curators{"@tls"} //= [];
+	open2($jvm->[0], $jvm->[1], 'java', '-Xmx512m', @tls, '-cp', "$ENV{ZKLOCK_BENCH_CLASSPATH}:" . ZkEnsemble::TLS_JARS, 'CuratorBench') unless @$jvm;
+	my ($from_curator, $to_curator) = @$jvm;
+	$to_curator->printflush(join(' ', $zk->hosts =~ s{^zookeepers://}{}r, $which, $clients, $for, $warm_up) . "\n");
 	return peer_result(scalar(<$from_curator>) // die "CuratorBench failed\n");
 }
 
