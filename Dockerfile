@@ -14,13 +14,13 @@ USER root
 RUN apt-get update \
  && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
         gcc libc6-dev make "postgresql-server-dev-${PG_MAJOR}" libpq-dev \
-        libnghttp2-dev libprotobuf-c-dev libssl-dev libzookeeper-mt-dev
+        libkrb5-dev libnghttp2-dev libprotobuf-c-dev libssl-dev libzookeeper-mt-dev
 WORKDIR /zklock
 COPY Makefile zklock.control ./
 COPY sql sql
 COPY src src
 RUN make -j"$(nproc)" install DESTDIR=/staged with_llvm=no WITH_ETCD=yes WITH_ZOOKEEPER=yes WITH_RUN=yes \
-        PG_CONFIG="/usr/lib/postgresql/${PG_MAJOR}/bin/pg_config"
+        WITH_OPENSSL=yes WITH_KERBEROS=yes PG_CONFIG="/usr/lib/postgresql/${PG_MAJOR}/bin/pg_config"
 # An image volume cannot install packages. Collect the shared libraries that zklock needs and postgres does not.
 RUN set -e; mkdir /system; \
     ldd "/usr/lib/postgresql/${PG_MAJOR}/bin/postgres" >/tmp/postgres-libraries; \
@@ -42,7 +42,7 @@ FROM ${BASE_IMAGE} AS server
 USER root
 RUN apt-get update \
  && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
-        libnghttp2-14 libprotobuf-c1 libzookeeper-mt2 \
+        libgssapi-krb5-2 libnghttp2-14 libprotobuf-c1 libzookeeper-mt2 \
  && rm -rf /var/lib/apt/lists/*
 COPY --from=build /staged/usr/ /usr/
 RUN ln -s /usr/lib/postgresql/*/bin/zklock-run /usr/local/bin/
