@@ -13,6 +13,7 @@
 # PostgreSQL loads zklock.so. The worker loads the library of its coordinator: zklock_etcd.so or
 # zklock_zookeeper.so. zklock-run is a client program. Each of these three parts is built if its
 # libraries are found. WITH_ETCD, WITH_ZOOKEEPER and WITH_RUN require a part (yes) or omit it (no).
+# WITH_OPENSSL and WITH_KERBEROS do the same for ZooKeeper's TLS and SASL.
 #
 # What tests the result is test/run, with servers of its own. `make installcheck` runs the regression tests
 # in a server that is there already (PGHOST, PGPORT, PGUSER), with the library preloaded and a
@@ -49,9 +50,16 @@ OBJS = $(call objects_of,zklock.c backend common shared worker)
 # Before glibc 2.34, threads and timers have libraries of their own.
 SHLIB_LINK = -pthread -lrt
 
-objs_zookeeper = $(call objects_of,modules/zookeeper.c zookeeper $(pure))
+all_objs_zookeeper = $(call objects_of,modules/zookeeper.c zookeeper tls $(pure))
+# ZooKeeper's library has the objects of each extra that is found, and a replacement for each other.
+extras = openssl kerberos
+objs_zookeeper = $(filter-out $(foreach e,$(extras),$(if $(filter $(e),$(parts_found)),%/no_$(e).o,$(objs_$(e)))),$(all_objs_zookeeper))
 libs_zookeeper = -lzookeeper_mt -pthread
-objs_etcd = $(call objects_of,modules/etcd.c etcd $(pure))
+objs_openssl = src/zookeeper/relay/digest.o src/tls/tls.o
+libs_openssl = -lssl -lcrypto
+objs_kerberos = src/zookeeper/relay/kerberos.o
+libs_kerberos = -lgssapi_krb5 -lkrb5
+objs_etcd = $(call objects_of,modules/etcd.c etcd tls $(pure))
 libs_etcd = -lnghttp2 -lprotobuf-c -lssl -lcrypto -pthread
 # What a library has of common/, beside zklock.so: all that is pure.
 pure = $(addprefix common/,contender.c events.c hosts.c lockname.c nodedata.c readfile.c resolve.c slew.c)
@@ -82,7 +90,7 @@ endif
 # client library's symbols must never meet one of ours.
 PG_CFLAGS = -fvisibility=hidden -Wall -Wextra -Wno-unused-parameter -Wno-sign-compare -Wwrite-strings -Wstrict-prototypes
 
-EXTRA_CLEAN = zklock_zookeeper.so zklock_etcd.so $(objs_zookeeper) $(objs_etcd) \
+EXTRA_CLEAN = zklock_zookeeper.so zklock_etcd.so $(all_objs_zookeeper) $(objs_etcd) \
 	zklock-run $(objs_run) sql/zklock--$(EXTVERSION).sql test/build tmp_check
 
 PG_CONFIG ?= pg_config
@@ -117,9 +125,13 @@ endif
 # Programs that need what a coordinator needs: whether they can be built tells whether it is there.
 headers_zookeeper = zookeeper/zookeeper.h
 headers_etcd = nghttp2/nghttp2.h openssl/ssl.h protobuf-c/protobuf-c.h
+headers_openssl = openssl/ssl.h
+headers_kerberos = gssapi/gssapi_ext.h krb5.h
 headers_run = libpq-fe.h
 program_zookeeper = int main(void) { return zoo_state((zhandle_t *) 0); }
 program_etcd = int main(void) { return !nghttp2_version(0) || !protobuf_c_version() || !TLS_client_method(); }
+program_openssl = int main(void) { return !TLS_client_method() || !OPENSSL_version_major(); }
+program_kerberos = int main(void) { return (int) gss_acquire_cred_from(0, 0, 0, 0, 0, 0, 0, 0, 0); }
 program_run = int main(void) { return !PQlibVersion(); }
 program_compiler = int main(void) { return 0; }
 # builds: yes if the program $(1) can be built with the headers $(2) and the libraries $(3).
@@ -132,18 +144,26 @@ not_found = $(strip $(foreach p,$(1), \
 	$(foreach l,$(filter -l%,$(libs_$(p))),$(if $(call builds,$(program_compiler),,$(l)),,$(l:-l%=lib%.so)))))
 
 # The optional parts: the variable that selects each, the file it builds, its name and its Debian packages.
-parts = etcd zookeeper run
+parts = etcd zookeeper $(extras) run
 switch_etcd = WITH_ETCD
 switch_zookeeper = WITH_ZOOKEEPER
+switch_openssl = WITH_OPENSSL
+switch_kerberos = WITH_KERBEROS
 switch_run = WITH_RUN
 file_etcd = zklock_etcd.so
 file_zookeeper = zklock_zookeeper.so
+file_openssl = $(firstword $(objs_openssl))
+file_kerberos = $(objs_kerberos)
 file_run = zklock-run
 name_etcd = etcd
 name_zookeeper = ZooKeeper
+name_openssl = TLS and DIGEST-MD5 for ZooKeeper
+name_kerberos = Kerberos for ZooKeeper
 name_run = zklock-run
 packages_etcd = libnghttp2-dev libprotobuf-c-dev libssl-dev
 packages_zookeeper = libzookeeper-mt-dev
+packages_openssl = libssl-dev
+packages_kerberos = libkrb5-dev
 packages_run = libpq-dev
 
 $(foreach p,$(parts),$(if $(filter-out yes no,$($(switch_$(p)))),$(error $(switch_$(p)) must be yes or no)))
@@ -152,9 +172,13 @@ parts_wanted := $(filter-out $(call parts_set_to,no),$(parts))
 # A part that is already built counts as found. "sudo make install" then installs it even if the
 # compiler found its libraries through the user's environment, which sudo resets.
 parts_found := $(strip $(foreach p,$(parts_wanted),$(if $(or $(wildcard $(file_$(p))),$(call can_build,$(p))),$(p))))
+ifeq (,$(filter zookeeper,$(parts_found)))
+parts_wanted := $(filter-out $(extras),$(parts_wanted))
+parts_found := $(filter-out $(extras),$(parts_found))
+endif
 parts_missing = $(filter-out $(parts_found),$(parts_wanted))
 
-COORDINATORS = $(filter-out run,$(parts_found))
+COORDINATORS = $(filter-out $(extras) run,$(parts_found))
 LIBRARIES = $(patsubst %,zklock_%.so,$(COORDINATORS))
 
 # Report the parts before anything is compiled. A build without a coordinator must be requested with
@@ -174,6 +198,7 @@ check-parts:
 
 all: check-parts $(LIBRARIES)
 
+zklock_zookeeper.so: libs_zookeeper += $(foreach e,$(filter $(extras),$(parts_found)),$(libs_$(e)))
 zklock_zookeeper.so: $(objs_zookeeper)
 zklock_etcd.so: $(objs_etcd)
 $(LIBRARIES): zklock_%.so:

@@ -63,6 +63,7 @@
 #include "common/hosts.h"
 #include "common/lockname.h"
 #include "common/nodedata.h"
+#include "common/sasl.h"
 #include "common/trouble.h"
 
 typedef struct ZklCoordinator ZklCoordinator;
@@ -517,6 +518,7 @@ typedef struct ZklTarget
 	const char *root;
 	const char *server_name;
 	const char *credentials_file;
+	ZklSasl		sasl;
 	bool		creator_only;	/* all rights for our credentials, none for
 								 * others */
 	ZklTime		session_timeout;	/* to ask for; on etcd whole seconds, 4 to

@@ -115,6 +115,7 @@ zkl_install() {
 	for package; do
 		case $package in
 			etcd-server | pgbouncer | pgpool2) zkl_sudo systemctl disable --quiet --now "${package%-server}" ;;
+			krb5-admin-server | krb5-kdc) zkl_sudo systemctl disable --quiet --now "$package" ;;
 		esac
 	done
 }
@@ -144,7 +145,7 @@ zkl_need_packages() {
 	zkl_can_install || { say "no packages are installed: the tools are taken as they are"; return; }
 	# default-jre-headless comes with zookeeper; slf4j-simple is what makes it log.
 	local wanted=(gcc libc6-dev make perl libipc-run-perl zookeeper libslf4j-java libzookeeper-mt-dev
-		libnghttp2-dev libpq-dev libprotobuf-c-dev libssl-dev)
+		libkrb5-dev libnghttp2-dev libpq-dev libprotobuf-c-dev libssl-dev)
 	case $PGCONFIG in
 		/usr/lib/postgresql/*)
 			major=${PGCONFIG#/usr/lib/postgresql/}

@@ -70,7 +70,7 @@ my %peer = (
 			"$interop/CuratorPeer.java") },
 		# The second timeout of a Curator client, for connecting, is T as well.
 		run => sub { return ('java', qw(-Xmx64m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:-UsePerfData),
-			'-cp', "$java/curator-recipes.jar:$_[0]", 'CuratorPeer') },
+			'-cp', "$java/curator-recipes.jar:$_[0]:" . ZkEnsemble::TLS_JARS, 'CuratorPeer') },
 	},
 	kazoo => {
 		needs => sub {

@@ -63,17 +63,29 @@ $(BUILD)/test_conformance: test_conformance.c $(CONFORMANCE) $(wildcard ../confo
 
 # All of src/zookeeper but the client, whose part the test plays.
 ENSEMBLE = $(filter-out $(PARTS),$(filter-out %/client.c,$(wildcard $(SRC)/zookeeper/*.c)) $(addprefix $(SRC)/common/,events.c readfile.c slew.c))
+ENSEMBLE += $(addprefix $(SRC)/zookeeper/relay/,connection.c login.c no_kerberos.c no_openssl.c relay.c)
 $(BUILD)/test_ensemble: test_ensemble.c $(ENSEMBLE) $(LINKED) $(HEADERS) Makefile | $(BUILD)
 	$(CC) $(UNIT_CFLAGS) -o $@ $< $(ENSEMBLE) $(LINKED) -lpthread
 
 # A connection to etcd, where what it needs is installed.
-CHANNEL = $(addprefix $(SRC)/,common/readfile.c $(addprefix etcd/grpc/,build.c channel.c frame.c messages.pb-c.c outcome.c tls.c))
+CHANNEL = $(addprefix $(SRC)/,common/readfile.c tls/tls.c $(addprefix etcd/grpc/,build.c channel.c frame.c messages.pb-c.c outcome.c))
 ifeq ($(shell printf '\#include <nghttp2/nghttp2.h>\n\#include <openssl/ssl.h>\n\#include <protobuf-c/protobuf-c.h>\n' | $(CC) -E - >/dev/null 2>&1 && echo yes),)
 TESTS := $(filter-out $(BUILD)/test_etcd_channel,$(TESTS))
 $(info test_etcd_channel is left out, which needs the packages libnghttp2-dev, libprotobuf-c-dev and libssl-dev)
 endif
 $(BUILD)/test_etcd_channel: test_etcd_channel.c $(CHANNEL) $(HEADERS) Makefile | $(BUILD)
 	$(CC) $(UNIT_CFLAGS) -o $@ -I$(SRC)/etcd/grpc $< $(CHANNEL) -lnghttp2 -lprotobuf-c -lssl -lcrypto
+
+# The relay's login, likewise.
+LOGIN = $(addprefix $(SRC)/,common/readfile.c zookeeper/relay/digest.c zookeeper/relay/login.c)
+ifeq ($(shell $(CC) -E -include openssl/evp.h - </dev/null >/dev/null 2>&1 && echo yes),)
+TESTS := $(filter-out $(BUILD)/test_login,$(TESTS))
+$(info test_login is left out, which needs the package libssl-dev)
+endif
+$(BUILD)/test_login: test_login.c $(LOGIN) $(HEADERS) Makefile | $(BUILD)
+	$(CC) $(UNIT_CFLAGS) -o $@ $< $(LOGIN) -lcrypto
+$(BUILD)/fuzz_login: fuzz_login.c $(LOGIN) $(HEADERS) Makefile | $(BUILD)
+	$(FUZZ_CC) $(FUZZ_CFLAGS) -o $@ $< $(LOGIN) -lcrypto
 
 # The worker's decisions; of PostgreSQL only headers are needed.
 WORKER = $(addprefix $(SRC)/,worker/entries.c worker/deadline.c worker/desks.c worker/board.c shared/board.c shared/desk.c \

@@ -100,6 +100,23 @@ zkl_client_open(const char *hosts, int timeout_ms, int64_t session,
 	return &the_client;
 }
 
+/* The tests use neither TLS nor SASL. */
+ZklClient *
+zkl_client_open_relayed(const ZklRelayTarget *target, const char *chroot, int timeout_ms,
+						int64_t session, const unsigned char password[ZKL_PASSWORD_SIZE])
+{
+	(void) target;
+	return zkl_client_open(chroot, timeout_ms, session, password);
+}
+
+bool
+zkl_client_next_failure(ZklClient *client, ZklFailure *failure)
+{
+	(void) client;
+	(void) failure;
+	return false;
+}
+
 static void
 forget_requests(void)
 {

@@ -35,14 +35,14 @@ while [ "$1" != -o ]; do shift; done
 END
 chmod 0755, "$bin/compiler";
 
-my %library = (etcd => '-lnghttp2', zookeeper => '-lzookeeper_mt', run => '-lpq');
+my %library = (etcd => '-lnghttp2', zookeeper => '-lzookeeper_mt', run => '-lpq', openssl => '-lssl', kerberos => '-lkrb5');
 
 # make($dir, \@hidden, @arguments): run make in $dir. Returns whether it succeeded, and its output.
 sub make
 {
 	my ($dir, $hidden, @arguments) = @_;
 	local %ENV = (%ENV, HIDDEN => "@library{@$hidden}");
-	delete @ENV{qw(MAKEFLAGS MAKELEVEL COPT WITH_ETCD WITH_ZOOKEEPER WITH_RUN)};
+	delete @ENV{qw(MAKEFLAGS MAKELEVEL COPT WITH_ETCD WITH_ZOOKEEPER WITH_RUN WITH_OPENSSL WITH_KERBEROS)};
 	my @command = ('make', '-s', '-C', $dir, '-f', "$source/Makefile", "PG_CONFIG=$pg_config", "CC=$bin/compiler", 'with_llvm=no');
 	my $ok = IPC::Run::run([ @command, @arguments ], '<', \undef, '>&', \my $output);
 	return ($ok, $output);
@@ -58,9 +58,11 @@ sub products
 }
 
 my @builds = (
-	[ 'all libraries', [], [], 'zklock-run zklock.so zklock_etcd.so zklock_zookeeper.so', qr/with etcd\n.*with ZooKeeper\n.*with zklock-run\n\z/ ],
+	[ 'all libraries', [], [], 'zklock-run zklock.so zklock_etcd.so zklock_zookeeper.so', qr/with etcd\n.*with ZooKeeper\n.*with TLS.*\n.*with Kerberos.*\n.*with zklock-run\n\z/ ],
 	[ 'etcd only', ['zookeeper'], [], 'zklock-run zklock.so zklock_etcd.so', qr/without ZooKeeper, which needs libzookeeper-mt-dev/ ],
 	[ 'ZooKeeper only', ['etcd'], [], 'zklock-run zklock.so zklock_zookeeper.so', qr/without etcd, which needs libnghttp2-dev/ ],
+	[ 'plain ZooKeeper', [qw(openssl kerberos)], [], 'zklock-run zklock.so zklock_zookeeper.so',
+		qr/without TLS .* which needs libssl-dev\n.*without Kerberos .* which needs libkrb5-dev/ ],
 	[ 'no libpq', ['run'], [], 'zklock.so zklock_etcd.so zklock_zookeeper.so', qr/without zklock-run, which needs libpq-dev/ ],
 	[ 'no coordinator on request', [], [qw(WITH_ETCD=no WITH_ZOOKEEPER=no)], 'zklock-run zklock.so', qr/\Azklock: building with zklock-run\n\z/ ]);
 foreach my $build (@builds)
@@ -98,6 +100,7 @@ my @failures = (
 	[ ['etcd'], ['WITH_ZOOKEEPER=no'], qr/no coordinator/ ],
 	[ ['etcd'], ['WITH_ETCD=yes'], qr/WITH_ETCD=yes, but .* install libnghttp2-dev .* Not found: libnghttp2\.so\. / ],
 	[ ['zookeeper'], ['WITH_ZOOKEEPER=yes'], qr/WITH_ZOOKEEPER=yes, but .* install libzookeeper-mt-dev/ ],
+	[ ['kerberos'], ['WITH_KERBEROS=yes'], qr/WITH_KERBEROS=yes, but .* install libkrb5-dev/ ],
 	[ ['run'], ['WITH_RUN=yes'], qr/WITH_RUN=yes, but .* install libpq-dev/ ],
 	[ [], ['WITH_ETCD=1'], qr/WITH_ETCD must be yes or no/ ],
 	[ [], ['CC=false'], qr/false cannot build a C program/ ]);

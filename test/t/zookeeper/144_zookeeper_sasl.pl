@@ -1,4 +1,4 @@
-# An ensemble that requires SASL cannot be used, and the message names that cause.
+# An ensemble that requires SASL cannot be used without zklock.sasl, and the message names that cause.
 
 use strict;
 use warnings;
@@ -25,8 +25,8 @@ $node->init;
 $node->append_conf('postgresql.conf', "shared_preload_libraries = 'zklock'\nzklock.hosts = '" . $zk->hosts . q{'});
 
 foreach my $case (
-	[ 'without credentials', '', qr/zklock\.credentials_file.*does not support SASL/ ],
-	[ 'with credentials', "$dir/credentials", qr/^the servers require SASL.*zklock does not support/ ])
+	[ 'without credentials', '', qr/zklock\.credentials_file.*zklock\.sasl/ ],
+	[ 'with credentials', "$dir/credentials", qr/^the servers require SASL.*set zklock\.sasl/ ])
 {
 	my ($what, $file, $pattern) = @$case;
 	my $text;
