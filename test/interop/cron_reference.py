@@ -1,4 +1,4 @@
-"""Print random schedules with the ticks that croniter computes, for test/t/301_cron_croniter.pl.
+"""Print random schedules with the ticks that croniter computes, for test/t/jobs/301_cron_croniter.pl.
 
 Usage: cron_reference.py SEED COUNT. A line has the schedule, the zone, an instant and five ticks.
 
