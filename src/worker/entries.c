@@ -595,6 +595,13 @@ zkl_entries_lose_all(void)
 			publish_loss(i, 0, NULL);
 }
 
+/* Returns when zkl_entries_tick() must be called for a time limit, or PG_INT64_MAX. */
+ZklTime
+zkl_entries_next_expiry(void)
+{
+	return next_expiry;
+}
+
 /* What has to wait for a commit is tried again; what was not logged is summed up. */
 void
 zkl_entries_tick(ZklTime now)

@@ -92,6 +92,7 @@ extern void zkl_entries_answer_doorbell(void);
 extern void zkl_entries_event(const ZklEvent *event);
 extern void zkl_entries_lose_all(void);
 extern void zkl_entries_tick(ZklTime now);
+extern ZklTime zkl_entries_next_expiry(void);
 extern void zkl_entries_wake_granted(void);
 extern int	zkl_entries_count_held(void);
 extern bool zkl_entries_somebody_commits(void);

@@ -134,6 +134,7 @@ zklock_worker_main(Datum main_arg)
 		publish_health();
 		diagnose_at = zkl_diagnose_advance(zkl_worker.connected, zkl_now());
 		until = Min(until, diagnose_at);
+		until = Min(until, zkl_entries_next_expiry());
 
 		WaitEventSetWait(wait_set, sleep_ms(until), &event, 1, wait_event);
 	}
