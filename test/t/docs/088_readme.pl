@@ -14,7 +14,7 @@ sub blocks { my ($page) = @_; return slurp_file("$root/$page") =~ /^```\w+ ([\w-
 my %readme = blocks('README.md');
 my %block = blocks('doc/install.md');
 my %usage = blocks('doc/usage.md');
-is_deeply([ sort keys %readme ], [qw(etcd first-lock job zookeeper)], 'the blocks of the README');
+is_deeply([ sort keys %readme ], [qw(etcd first-lock job shell zookeeper)], 'the blocks of the README');
 is_deeply([ sort keys %block ], [qw(backend-grants etcd-settings extension grants install ledger-grants packages zookeeper-settings)], 'the blocks of doc/install.md');
 is_deeply([ sort keys %usage ], [qw(downgrade example several wait)], 'the blocks of doc/usage.md');
 # test/package runs what builds and installs packages; test/fresh is for what needs an empty machine.
@@ -34,6 +34,12 @@ $node->start;
 my $sql = sub { return $node->safe_psql('postgres', $_[0]) };
 $sql->('CREATE DATABASE jobs; CREATE DATABASE accounts');
 like($node->safe_psql('jobs', $readme{'first-lock'} . 'SELECT current_user'), qr/^\d+\napp\z/m, 'an ordinary role acquires the first lock');
+
+{
+	local @ENV{qw(PGHOST PGDATABASE)} = ($node->host, 'jobs');
+	my ($command) = $readme{shell} =~ /-c '(.*)'/;
+	like((run_command([ split ' ', $command =~ s/5440/$node->port/er ]))[0], qr/^\d+$/, 'zklock-run passes a token');
+}
 
 # Its job, with a second database as the target
 $node->safe_psql('accounts', 'CREATE EXTENSION zklock; CREATE TABLE entry (tick timestamptz)');

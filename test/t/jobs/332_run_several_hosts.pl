@@ -16,7 +16,9 @@ my $zk = coordinator(tick => 500, proxy => 1)->start;
 my $listen = "listen_addresses = '127.0.0.1'";
 my $cut = zk_server('cut', $zk, conf => "zklock.session_timeout = 4s\nclient_min_messages = warning\n$listen");
 {
-	local $ENV{LANGUAGE} = 'de';
+	# The name of a locale selects the language of messages, so any locale will do under a German name.
+	local $ENV{LOCPATH} = PostgreSQL::Test::Utils::tempdir;
+	symlink '/usr/lib/locale/C.utf8', "$ENV{LOCPATH}/de_DE.UTF-8" or die "symlink: $!";
 	$cut->restart;
 }
 my $good = zk_server('good', $zk, hosts => $zk->direct_hosts(1), conf => $listen);
@@ -51,7 +53,7 @@ my %spellings = (
 my %runs = map { $_ => run(@{ $spellings{$_} }, '-g', '4s', $_, qw(echo ran)) } keys %spellings;
 my $none = "host=$socket,127.0.0.1 port=$bad_port";
 my %failures = map { $_ => run('-d', $none, $_, qw(none true)) } '--nonblock', '--timeout=3s';
-my $german = "options='-c lc_messages=C.UTF-8 -c client_min_messages=notice'";
+my $german = "options='-c lc_messages=de_DE.UTF-8 -c client_min_messages=notice'";
 my %translated = map { $_ => run('-d', $german, $_, qw(-w 8s translated true)) } qw(-x --quiet);
 my $patient = run('-d', $none, qw(-g 4s patient echo ran));
 

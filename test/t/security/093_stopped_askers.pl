@@ -32,7 +32,7 @@ sub works
 	my $lock = 'x' . ++$number;
 	like($holder->query("SELECT zk_lock_acquire('$lock')"), qr/^\d+$/, "$what: a lock is taken");
 	is($operator->query("SELECT zk_lock_break('$lock')"), 'released', "$what: zk_lock_break");
-	is($operator->query("SELECT zk_tick_reset('$lock', '2026-01-01')"), '', "$what: zk_tick_reset");
+	like($operator->query("SELECT zk_tick_reset('$lock', '2026-01-01')"), qr/\A\S* ?NOTICE: .*created a tick record(?!.*ERROR)/s, "$what: zk_tick_reset");
 	$holder->query('SELECT zk_lock_release_all()');
 	$holder->query("SELECT zk_lock_acquire('$lock')");
 	is($viewer->query("SELECT name, pid FROM (SELECT '$lock' AS name) n, zk_lock_queue(name)"), "$lock|" . $holder->backend, "$what: zk_lock_queue");
