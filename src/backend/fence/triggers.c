@@ -81,16 +81,25 @@ count_write_locks(Relation table)
 	return count;
 }
 
+static void
+trigger_context(void *arg)
+{
+	errcontext("AFTER trigger on table zk_fence, which runs as the table's owner in a security-restricted operation");
+}
+
 void
 zkl_fence_triggers_fire(const ResultRelInfo *target, EState *estate)
 {
+	ErrorContextCallback context = {.previous = error_context_stack, .callback = trigger_context};
 	int64		write_locks;
 
 	if (target->ri_TrigDesc == NULL)
 		return;
 	write_locks = count_write_locks(target->ri_RelationDesc);
 	PushActiveSnapshot(GetLatestSnapshot());
+	error_context_stack = &context;
 	AfterTriggerEndQuery(estate);
+	error_context_stack = context.previous;
 	PopActiveSnapshot();
 	ExecResetTupleTable(estate->es_tupleTable, false);
 	ExecCloseResultRelations(estate);

@@ -89,10 +89,19 @@ confirm(const Presentation *presentation)
 				 errhint("Repeat the whole transaction.")));
 }
 
+/* The errors of postgres_fdw would otherwise show only a statement that the user never sent. */
+static void
+confirm_context(void *resource)
+{
+	errcontext("checking that the remote transaction still has the token for \"%s\"; nothing is committed, so repeat the transaction",
+			   (const char *) resource);
+}
+
 /* The role and the settings may have changed since the token was presented. An abort restores them. */
 static void
 confirm_as_presenter(const Presentation *presentation)
 {
+	ErrorContextCallback context = {.previous = error_context_stack, .callback = confirm_context, .arg = presentation->resource};
 	int			settings = NewGUCNestLevel();
 	bool		read_only = XactReadOnly;
 	Oid			user;
@@ -105,7 +114,9 @@ confirm_as_presenter(const Presentation *presentation)
 	XactReadOnly = false;
 	PushActiveSnapshot(GetTransactionSnapshot());
 	(void) SPI_connect();
+	error_context_stack = &context;
 	confirm(presentation);
+	error_context_stack = context.previous;
 	(void) SPI_finish();
 	PopActiveSnapshot();
 	XactReadOnly = read_only;

@@ -159,7 +159,9 @@ describe_trouble(void)
 	if (pg_atomic_read_u32(&zkl_shared->worker_pid) == 0)
 		return pstrdup("The zklock worker is not running.");
 	if (zkl_now() < zkl_word_deadline(pg_atomic_read_u64(&zkl_shared->lease)))
-		return pstrdup("The coordinator has not answered this request yet.");
+		return psprintf("The coordinator has not answered this request yet.%s%s",
+						trouble != NULL ? " The worker reports: " : "",
+						trouble != NULL ? zkl_text_for_message(trouble) : "");
 	if (trouble != NULL)
 		return zkl_text_for_message(trouble);
 	return psprintf("There is no answer from zklock.hosts (\"%s\").", zkl_text_for_message(zkl_hosts));

@@ -172,7 +172,7 @@ report_conflict(Connection *conn, ZklTime now)
 		snprintf(text, sizeof(text), SEVERAL_CLUSTERS ", and none has a majority: they share the cluster ID %" PRIx64
 				 " but have not joined; form one cluster of them, or list the members of only one and reload", by_id.cluster);
 	else
-		snprintf(text, sizeof(text), SEVERAL_CLUSTERS ", and none has a majority: %.170s", answers);
+		snprintf(text, sizeof(text), SEVERAL_CLUSTERS ", and none has a majority: %.130s; list the members of only one and reload", answers);
 	show(conn, same_id ? ZKL_TROUBLE_NOT_JOINED : ZKL_TROUBLE_CLUSTERS, text);
 	log_answers(conn, "zklock: no lock is granted, because " SEVERAL_CLUSTERS " and none has a majority", answers,
 				same_id ? "These members have the same cluster ID but separate data. Form one cluster of them, or list the members of only one and reload the configuration." : NULL,

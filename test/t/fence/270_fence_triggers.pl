@@ -79,7 +79,7 @@ foreach my $case (
 	[ 'BEGIN DELETE FROM public.zk_fence; EXCEPTION WHEN OTHERS THEN NULL; END', $writes ],
 	[ q{IF NEW.token > 0 THEN PERFORM public.zk_fence_reset('other'); END IF}, $writes ],
 	[ 'TRUNCATE public.zk_fence', qr/55006: / ],
-	[ 'INSERT INTO public.later VALUES (1)', qr/42501: cannot fire deferred trigger/ ],
+	[ 'INSERT INTO public.later VALUES (1)', qr/42501: cannot fire deferred trigger.*AFTER trigger on table zk_fence/s ],
 	[ 'RESET ROLE; ALTER ROLE keeper SUPERUSER', qr/42501: / ])
 {
 	my ($body, $error) = @$case;
