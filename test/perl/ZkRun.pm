@@ -60,7 +60,7 @@ sub stderr { my ($self) = @_; return read_file("$self->{files}.2") // ''; }
 sub await
 {
 	my ($self, $stream, $pattern) = @_;
-	poll(sub { $self->$stream =~ $pattern }, 90) or croak "no $pattern on $stream; stderr: " . $self->stderr;
+	poll(sub { $self->$stream =~ $pattern }, $PostgreSQL::Test::Utils::timeout_default) or croak "no $pattern on $stream; stderr: " . $self->stderr;
 	return ($self->$stream =~ $pattern)[0];
 }
 
@@ -69,7 +69,7 @@ sub status
 {
 	my ($self) = @_;
 	return $self->{status} if defined $self->{status};
-	poll(sub { waitpid($self->{pid}, WNOHANG) > 0 }, 90) or croak 'zklock-run does not end: ' . $self->stderr;
+	poll(sub { waitpid($self->{pid}, WNOHANG) > 0 }, $PostgreSQL::Test::Utils::timeout_default) or croak 'zklock-run does not end: ' . $self->stderr;
 	return $self->{status} = $? & 127 ? 'signal ' . ($? & 127) : $? >> 8;
 }
 

@@ -37,11 +37,11 @@ my $token = qr/^\d+$/;
 	{
 		my $claim = "SELECT zk_tick_claim('race', @{[tick($n)]}, @{[$n % 2 ? 'true' : 'false']})";
 		$_->send($claim) foreach $a, $b;
-		my @answers = map { $_->wait(20) // 'none' } $a, $b;
+		my @answers = map { $_->wait() // 'none' } $a, $b;
 		my @winners = grep { $answers[$_] =~ $token } 0, 1;
 		$got{ @winners . ' of ' . grep { $_ =~ /^\d*$/ } @answers }++;
 		($a, $b)[$_]->query(q{SELECT zk_tick_done('race')}) foreach @winners;
-		nodes_become($zk, 'race', 0, 10) // die 'the lock stays';
+		nodes_become($zk, 'race', 0) // die 'the lock stays';
 	}
 	is_deeply(\%got, { '1 of 2' => 30 }, 'a_tick_for_each_who_asks: of two at the same moment one gets it') or diag explain \%got;
 }
@@ -54,7 +54,7 @@ my $token = qr/^\d+$/;
 	is($b->query("SELECT zk_tick_claim('dies', @{[tick(0)]}, true)"), '', 'nor the same');
 	is(last_tick($b, 'dies'), '', 'which is not over');
 	$a->kill_client;
-	nodes_become($zk, 'dies', 0, 10) // die 'the lock stays';
+	nodes_become($zk, 'dies', 0) // die 'the lock stays';
 	like($b->query("SELECT zk_tick_claim('dies', @{[tick(1)]}, true)"),
 		qr/ERROR:  55000: another tick of "dies" is unfinished\nDETAIL:  Tick 2026-01-01 \S+ was claimed by server "a", process \d+, user "[^"]+", and not done\./,
 		'a_tick_passed_over_when_its_claimant_died: a later one is refused');
@@ -67,7 +67,7 @@ my $token = qr/^\d+$/;
 		qr/^$/, 'refused_after_notify: a block can catch it');
 	is($b->query(q{SELECT zk_lock_is_held('dies')}), 'f', 'refused_after_notify: nothing is left held');
 	$b->query("BEGIN; CREATE TABLE before_the_claim (); SAVEPOINT s; SELECT zk_tick_claim('dies', @{[tick(1)]}, true)");
-	ok(defined nodes_become($zk, 'dies', 0, 5), 'refused_after_a_write: the lock is free before that transaction ends');
+	ok(defined nodes_become($zk, 'dies', 0), 'refused_after_a_write: the lock is free before that transaction ends');
 	$b->query('ROLLBACK');
 	like($b->query("SELECT zk_tick_claim('dies', @{[tick(0)]}, true)"), $token, 'the unfinished one is given out again');
 	is($b->query(q{SELECT zk_tick_done('dies')}), 't', 'and done');
@@ -120,10 +120,10 @@ my $token = qr/^\d+$/;
 	$zk->proxy(1, 'refuse');
 	$zk->proxy(1, 'lose_reply', $writing);
 	$a->send("SELECT zk_tick_reset('reset', @{[tick(2)]})");
-	poll_until(sub { struck() > $before }, 10) // die 'the reset is not sent';
+	poll_until(sub { struck() > $before }) // die 'the reset is not sent';
 	like($b->query("SELECT zk_tick_claim('reset', @{[tick(5)]})"), $token, 'a tick is claimed before the reset is sent again');
 	$zk->proxy(1, 'accept');
-	like($a->wait(20) // 'no answer', qr/ERROR:  (?:55000: the tick record of job "reset" was changed concurrently|ZK003)/, 'whoever resets is told');
+	like($a->wait() // 'no answer', qr/ERROR:  (?:55000: the tick record of job "reset" was changed concurrently|ZK003)/, 'whoever resets is told');
 	is(last_tick($b, 'reset'), 5, 'a_claim_wiped_by_an_earlier_reset: it stays');
 	is($b->query(q{SELECT zk_tick_done('reset')}), 't', 'and is done');
 	wait_for_lease($node_a);
@@ -158,7 +158,7 @@ END \$\$;
 END
 	like($a->query("SELECT zk_tick_claim('far', @{[tick(1)]})"), $token, 'a_claim_that_gave_up_while_names_were_removed');
 	$zk->proxy(1, 'delay', 0);
-	is($operator->wait(20) // 'no answer', '', 'and they were removed');
+	is($operator->wait() // 'no answer', '', 'and they were removed');
 	is($a->query(q{SELECT zk_tick_done('far')}), 't', 'it is done');
 	wait_for_lease($node_a);
 }
@@ -187,7 +187,7 @@ END
 		my $job = "expired/$taken";
 		like($a->query("SELECT zk_tick_claim('$job', @{[tick(0)]}, true)"), $token, "$job: claimed");
 		expire_session($zk, 'a');
-		wait_for_loss($node_a, $job, 20) // die 'the loss is not noticed';
+		wait_for_loss($node_a, $job) // die 'the loss is not noticed';
 		wait_for_lease($node_a);
 		like($a->query('SELECT 1'), qr/ERROR:  ZK001/, 'the session ends, and the lock is lost');
 		if ($taken)
@@ -195,7 +195,7 @@ END
 			like($b->query("SELECT zk_tick_claim('$job', @{[tick(0)]}, true)"), $token, 'somebody else claims the tick');
 			like($a->query("SELECT zk_tick_done('$job')"), qr/ERROR:  ZK002/, 'whoever had it is told so');
 			is($b->query("SELECT zk_tick_done('$job')"), 't', 'and does not finish it for the other');
-			nodes_become($zk, $job, 0, 10) // die 'the lock stays';
+			nodes_become($zk, $job, 0) // die 'the lock stays';
 		}
 		else
 		{
@@ -213,16 +213,16 @@ END
 	my @stopped = processes_of($node_a);
 	kill 'STOP', @stopped;
 	my $answer = '';
-	ok(defined poll_until(sub { $answer = $b->query("SELECT zk_tick_claim('frozen', @{[tick(0)]}, true)"); $answer ne '' }, 20), 'another server gets the tick');
+	ok(defined poll_until(sub { $answer = $b->query("SELECT zk_tick_claim('frozen', @{[tick(0)]}, true)"); $answer ne '' }), 'another server gets the tick');
 	like($answer, $token, 'with the lock');
 	kill 'CONT', reverse @stopped;
 	# no answer is an error too, and the worker may need longer than that for its next session
-	poll_until(sub { $answer = $a->query(q{SELECT zk_tick_done('frozen')}); $answer !~ /ERROR:  ZK003/ }, 20);
+	poll_until(sub { $answer = $a->query(q{SELECT zk_tick_done('frozen')}); $answer !~ /ERROR:  ZK003/ });
 	like($answer, qr/ERROR:  ZK002: tick 2026-01-01 \S+ of "frozen" is no longer claimed by this backend\nDETAIL:  A tick has since been claimed by server "b"/,
 		'a_claimant_that_slept: when it goes on it is told that it lost the tick');
 	is($b->query(q{SELECT zk_tick_done('frozen')}), 't', 'which the other one has done');
 	like($a->query(q{SELECT zk_tick_done('frozen')}), qr/ZK002/, 'it is told again');
-	wait_for_loss($node_a, 'frozen', 20) // die 'the loss is not noticed';
+	wait_for_loss($node_a, 'frozen') // die 'the loss is not noticed';
 	like($a->query(q{SELECT zk_lock_release('frozen')}), qr/had been lost/, 'until it gives the lock back');
 	like($a->query(q{SELECT zk_tick_done('frozen')}), qr/WARNING.*has not claimed a tick.*\nf$/s, 'then it has none');
 	wait_for_lease($node_a);
@@ -245,13 +245,13 @@ sub while_claiming
 		  '-ex', 'continue', '-ex', "shell touch $dir/there; while [ ! -e $dir/go ]; do sleep 0.05; done", '-ex', 'detach'
 		  or POSIX::_exit(127);
 	}
-	poll_until(sub { -e "$dir/ready" }, 60) // die slurp_file("$dir/gdb");
+	poll_until(sub { -e "$dir/ready" }) // die slurp_file("$dir/gdb");
 	$session->send($claim);
-	poll_until(sub { -e "$dir/there" }, 60) // die slurp_file("$dir/gdb");
+	poll_until(sub { -e "$dir/there" }) // die slurp_file("$dir/gdb");
 	$do->();
 	append_to_file("$dir/go", '');
 	waitpid $gdb, 0;
-	return $session->wait(20) // 'no answer';
+	return $session->wait() // 'no answer';
 }
 SKIP:
 {
@@ -261,7 +261,7 @@ SKIP:
 	{
 		my $job = "stopped/$known";
 		$b->query("SELECT zk_tick_claim('$job', @{[tick(0)]}); SELECT zk_tick_done('$job')") if $known;
-		nodes_become($zk, $job, 0, 10) // die 'the lock stays';
+		nodes_become($zk, $job, 0) // die 'the lock stays';
 		my $answer = while_claiming($a, "SELECT zk_tick_claim('$job', @{[tick(1)]})", sub {
 			ok(contenders($zk, $job) == 1 && !$a->answered, "$job: it has the lock, and has written nothing");
 			lose($zk, $job);
@@ -272,7 +272,7 @@ SKIP:
 		$a->query('SELECT zk_lock_release_all()');
 	}
 	$b->query("SELECT zk_tick_claim('removed', @{[tick(0)]}); SELECT zk_tick_done('removed')");
-	nodes_become($zk, 'removed', 0, 10) // die 'the lock stays';
+	nodes_become($zk, 'removed', 0) // die 'the lock stays';
 	like(while_claiming($a, "SELECT zk_tick_claim('removed', @{[tick(1)]}, true)", sub { $b->query(q{SELECT zk_tick_reset('removed')}) }),
 		$token, 'the note is removed under a claim');
 	is(last_tick($b, 'removed'), '', 'a_memory_that_came_back: what was in it is forgotten');
@@ -295,7 +295,7 @@ SKIP:
 	like($a->query('CALL send_mails()'), qr/ERROR:  38000: program ".*" failed/, 'the first server fails at the first day');
 	is($b->query('CALL send_mails()'), '', 'while it has that, others do nothing');
 	$a->kill_client;
-	nodes_become($zk, 'mail/daily', 0, 10) // die 'the lock stays';
+	nodes_become($zk, 'mail/daily', 0) // die 'the lock stays';
 	append_to_file("$dir/works", '');
 	is($b->query('CALL send_mails()'), '', 'another server goes on');
 	my @sent = split /\n/, slurp_file("$dir/sent");
@@ -329,7 +329,7 @@ SKIP:
 		is($a->query(q{SELECT zk_lock_is_held('ahead')}), 'f', 'without the lock');
 	}
 	# A release does not wait for the coordinator, and a claim does not wait for the lock.
-	nodes_become($zk, 'ahead', 0, 10) // die 'the lock stays';
+	nodes_become($zk, 'ahead', 0) // die 'the lock stays';
 	like($b->query(q{SELECT zk_tick_claim('ahead', clock_timestamp())}), $token, 'the others get theirs');
 	$b->query(q{SELECT zk_tick_done('ahead')});
 
@@ -360,7 +360,7 @@ foreach my $level ('READ COMMITTED', 'REPEATABLE READ', 'SERIALIZABLE')
 		$two->send($once);
 		ok(waits_behind_others($b, $two), "$level: the second one waits");
 		$one->query($end);
-		is($two->wait(10), $end eq 'COMMIT' ? 'f' : 't', "$level: $end: the second one " . ($end eq 'COMMIT' ? 'does not' : 'has it'));
+		is($two->wait(), $end eq 'COMMIT' ? 'f' : 't', "$level: $end: the second one " . ($end eq 'COMMIT' ? 'does not' : 'has it'));
 		$two->query('ROLLBACK');
 	}
 }
@@ -441,7 +441,7 @@ END
 	$zk->wait_for_quorum;
 	$node_b->start;
 	wait_for_lease($_) foreach $node_a, $node_b;
-	nodes_become($zk, 'restart', 0, 20) // die 'the lock stays';
+	nodes_become($zk, 'restart', 0) // die 'the lock stays';
 	my $a = ZkTest::Session->new($node_a);
 	is(last_tick($a, 'restart'), 0, 'a_memory_lost_with_a_server: what is over is over');
 	like($a->query("SELECT zk_tick_claim('restart', @{[tick(2)]})"), qr/ERROR:  55000/, 'what is unfinished stands in the way');

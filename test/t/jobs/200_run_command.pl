@@ -37,7 +37,7 @@ sub ends
 sub no_lock_stays
 {
 	my ($what) = @_;
-	ok(defined poll_until(sub { sql($node, 'SELECT count(*) FROM zk_locks') == 0 }, 20), "$what: no lock stays");
+	ok(defined poll_until(sub { sql($node, 'SELECT count(*) FROM zk_locks') == 0 }), "$what: no lock stays");
 	return;
 }
 
@@ -165,7 +165,7 @@ ends(run(qw(-w 1.5 busy -- true)), 75, qr/waiting for lock.*DETAIL:.*${\ $holder
 is(sql($node, q{SELECT count(*), count(backend_xmin) FROM pg_stat_activity WHERE usename = 'hasty'}), '2|0', 'waiters hold no snapshot');
 kill 'INT', $interrupted->pid;
 is($interrupted->status, 'signal 2', 'a signal ends the wait');
-ok(defined nodes_become($zk, 'busy', 2, 20), 'and its request');
+ok(defined nodes_become($zk, 'busy', 2), 'and its request');
 $holder->quit;
 is($patient->status . ' ' . $patient->stdout, "0 ran\n", 'the other waiter runs its command');
 

@@ -94,7 +94,7 @@ sub check_program
 	my $dashboard = ZkTest::Session->new($node, database => $database, user => 'Dash board');
 	$waiter->send(q{SELECT zk_xact_lock_acquire('bill')});
 	my $blocker;
-	poll_until(sub { ($blocker = $dashboard->query('SELECT blocking_pid FROM zk_lock_blockers')) ne '' }, 30);
+	poll_until(sub { ($blocker = $dashboard->query('SELECT blocking_pid FROM zk_lock_blockers')) ne '' });
 	is($blocker, $job->backend, "$name: a role with its own grants reads zk_lock_blockers");
 	$job->query('SELECT zk_lock_release_all()');
 	$waiter->wait;

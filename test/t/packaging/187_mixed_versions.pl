@@ -21,7 +21,7 @@ my $new = zk_server('new', $zk, conf => $conf);
 sub wait_for_queue
 {
 	my ($lock, $length) = @_;
-	defined poll_until(sub { sql($new, "SELECT count(*) FROM zk_lock_queue('$lock')") == $length }, 30)
+	defined poll_until(sub { sql($new, "SELECT count(*) FROM zk_lock_queue('$lock')") == $length })
 	  or die "the queue of $lock does not reach $length";
 	return;
 }
@@ -60,7 +60,7 @@ sub check_ticks
 	is($there->query("SELECT zk_tick_last('$name/job') = '2020-01-01Z', zk_tick_claim('$name/job', '2020-01-01Z', true) IS NULL"),
 		't|t', "$name: the other server does not repeat it");
 	$here->query("SELECT zk_tick_claim('$name/job', '2020-01-02Z', true); SELECT zk_lock_release_all()");
-	nodes_become($zk, "$name/job", 0, 30);
+	nodes_become($zk, "$name/job", 0);
 	like($there->query("SELECT zk_tick_claim('$name/job', '2020-01-02Z', true)"), qr/^\d+$/, "$name: it takes over an unfinished tick");
 	is($there->query("SELECT zk_tick_done('$name/job')"), 't', "$name: and finishes it");
 	$here->query("SELECT zk_tick_reset('$name/job', '2019-01-01Z')");
@@ -125,7 +125,7 @@ foreach my $release (@ZkRelease::RELEASES)
 		$holder->query("SELECT zk_lock_acquire('$deep')");
 		$waiter->send("SELECT zk_lock_acquire('beside') > 0, zk_lock_acquire('$deep') > 0");
 		wait_for_queue($deep, 2);
-		poll_until(sub { sql($new, 'SELECT count(*) FROM zk_waits()') > 0 }, 30);
+		poll_until(sub { sql($new, 'SELECT count(*) FROM zk_waits()') > 0 });
 		check_deadlock('beside-a-deep-name', $session{new}, $session{$release}, '55P03');
 		$holder->quit;
 		is($waiter->wait, 't|t', 'the wait for the deep name ends with a grant');
