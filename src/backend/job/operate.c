@@ -117,10 +117,9 @@ is_in_calendar(TimestampTz instant)
 static void
 apply_arguments(FunctionCallInfo fcinfo, ZklRecord *record)
 {
-	if (PG_ARGISNULL(ARG_SCHEDULE) || PG_ARGISNULL(ARG_TIME_ZONE) || PG_ARGISNULL(ARG_MODE))
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("schedule, time_zone and mode must not be null")));
+	zkl_require_argument(fcinfo, ARG_SCHEDULE, "schedule");
+	zkl_require_argument(fcinfo, ARG_TIME_ZONE, "time_zone");
+	zkl_require_argument(fcinfo, ARG_MODE, "mode");
 	if (!PG_ARGISNULL(ARG_FIRST_AT))
 	{
 		record->first_at = PG_GETARG_TIMESTAMPTZ(ARG_FIRST_AT);
@@ -289,10 +288,7 @@ up_to_argument(FunctionCallInfo fcinfo)
 	TimestampTz up_to;
 	TimestampTz now = GetCurrentTimestamp();
 
-	if (PG_ARGISNULL(1))
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("up_to must not be null")));
+	zkl_require_argument(fcinfo, 1, "up_to");
 	up_to = PG_GETARG_TIMESTAMPTZ(1);
 	if (up_to > now)
 		ereport(ERROR,

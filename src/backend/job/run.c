@@ -28,6 +28,7 @@
 #include "utils/resowner.h"
 #include "utils/timestamp.h"
 
+#include "backend/args.h"
 #include "backend/functions.h"
 #include "backend/job/attempt.h"
 #include "backend/job/command.h"
@@ -75,15 +76,6 @@ typedef struct Run
 ZKL_SQL_FUNCTION(zkl_job_run);
 ZKL_SQL_FUNCTION(zkl_job_run_due);
 
-static void
-require_argument(FunctionCallInfo fcinfo, int argno, const char *name)
-{
-	if (PG_ARGISNULL(argno))
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("%s must not be null", name)));
-}
-
 /* Both procedures begin with the arguments "name" and "command". */
 static Run *
 new_run(FunctionCallInfo fcinfo, const char *procedure)
@@ -92,7 +84,7 @@ new_run(FunctionCallInfo fcinfo, const char *procedure)
 
 	zkl_refuse_wrong_process();
 	zkl_attempt_init(&run->attempt, fcinfo);
-	require_argument(fcinfo, ARG_COMMAND, "command");
+	zkl_require_argument(fcinfo, ARG_COMMAND, "command");
 	run->procedure = procedure;
 	run->refused = run->done = DT_NOBEGIN;
 	return run;
@@ -343,10 +335,10 @@ zkl_job_run(PG_FUNCTION_ARGS)
 	ZklAttempt *attempt = &run->attempt;
 	const char *time_zone;
 
-	require_argument(fcinfo, ARG_EVERY, "every");
-	require_argument(fcinfo, ARG_FIRST_AT, "first_at");
-	require_argument(fcinfo, ARG_TIME_ZONE, "time_zone");
-	require_argument(fcinfo, ARG_RETRY, "retry");
+	zkl_require_argument(fcinfo, ARG_EVERY, "every");
+	zkl_require_argument(fcinfo, ARG_FIRST_AT, "first_at");
+	zkl_require_argument(fcinfo, ARG_TIME_ZONE, "time_zone");
+	zkl_require_argument(fcinfo, ARG_RETRY, "retry");
 	time_zone = text_to_cstring(PG_GETARG_TEXT_PP(ARG_TIME_ZONE));
 	zkl_refuse_cron_expression(fcinfo, ARG_EVERY);
 	attempt->calendar = zkl_schedule_calendar(PG_GETARG_INTERVAL_P(ARG_EVERY), PG_GETARG_TIMESTAMP(ARG_FIRST_AT), time_zone,

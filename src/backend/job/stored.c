@@ -14,6 +14,7 @@
 #include "utils/builtins.h"
 #include "utils/timestamp.h"
 
+#include "backend/args.h"
 #include "backend/functions.h"
 #include "backend/job/schedule.h"
 #include "backend/job/stored.h"
@@ -115,10 +116,10 @@ begin_tick_list(FunctionCallInfo fcinfo)
 	TickList   *list;
 	ZklRecord	record;
 
-	if (PG_ARGISNULL(0) || PG_ARGISNULL(1) || PG_ARGISNULL(2) || PG_ARGISNULL(3))
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("schedule, time_zone, after and count must not be null")));
+	zkl_require_argument(fcinfo, 0, "schedule");
+	zkl_require_argument(fcinfo, 1, "time_zone");
+	zkl_require_argument(fcinfo, 2, "after");
+	zkl_require_argument(fcinfo, 3, "count");
 	if (TIMESTAMP_NOT_FINITE(PG_GETARG_TIMESTAMPTZ(2)))
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),

@@ -455,10 +455,7 @@ zkl_tick_claim(PG_FUNCTION_ARGS)
 	zkl_refuse_wrong_process();
 	zkl_name_argument(fcinfo, claim->name);
 	tick = zkl_tick_argument(fcinfo, 1);
-	if (PG_ARGISNULL(2))
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("retry must not be null")));
+	zkl_require_argument(fcinfo, 2, "retry");
 	claim->retry = PG_GETARG_BOOL(2);
 	zkl_refuse_standby();
 	zkl_refuse_backend_level();
