@@ -27,6 +27,12 @@
 /* After a wrong certificate or wrong credentials, that server is not tried for this long. */
 #define REFUSAL_PAUSE		ZKL_MS(1000)
 
+/*
+ * Other failures cause that pause when they have lasted this long. An election is over by then, and a
+ * wrong port would otherwise fill the server's log.
+ */
+#define LASTING_FAILURE		ZKL_MS(10000)
+
 /* A KDC that takes longer is reported as silent. */
 #define KDC_PATIENCE		ZKL_MS(1000)
 
@@ -49,6 +55,8 @@ struct ZklRelay
 	int			ncandidates;
 	Candidate	candidates[ZKL_ADDRESSES_MAX];
 	ZklConnection connection;	/* the thread's */
+	ZklTime		failing_since;	/* the thread's; the start, or the end of the
+								 * latest open connection */
 
 	pthread_mutex_t mutex;		/* protects the rest */
 	int			current;		/* the candidate of the latest connection */
@@ -114,8 +122,10 @@ serve(ZklRelay *relay, int fd)
 			relay->candidates[i].unreported.superseded = true;
 		pthread_mutex_unlock(&relay->mutex);
 		zkl_connection_forward(connection);
+		relay->failing_since = zkl_now();
 	}
-	if (failure->text[0] != '\0' && failure->cause != ZKL_TROUBLE_CONNECTION)
+	if (failure->text[0] != '\0' &&
+		(failure->cause != ZKL_TROUBLE_CONNECTION || zkl_now() - relay->failing_since >= LASTING_FAILURE))
 		candidate->paused_until = zkl_now() + REFUSAL_PAUSE;
 
 	/* The failure is there when the main thread learns of the end. */
@@ -206,7 +216,10 @@ read_server(const char *entry, ZklRelayServer *server)
 	snprintf(server->address, sizeof(server->address), "%.*s", (int) (port - 1 - entry), entry);
 	snprintf(server->port, sizeof(server->port), "%.*s", (int) (name - 1 - port), port);
 
-	/* Certificates and principals lack the dot at the end of an absolute name. */
+	/*
+	 * Certificates and principals lack the dot at the end of an absolute
+	 * name.
+	 */
 	snprintf(server->name, sizeof(server->name), "%.*s", len > 1 && name[len - 1] == '.' ? len - 1 : len, name);
 	snprintf(server->label, sizeof(server->label), strchr(server->name, ':') != NULL ? "[%.60s]:%.5s" : "%.62s:%.5s",
 			 server->name, server->port);
@@ -247,6 +260,7 @@ zkl_relay_start(const ZklRelayTarget *target, bool (*is_own) (int fd))
 		return NULL;
 	pthread_mutex_init(&relay->mutex, NULL);
 	relay->is_own = is_own;
+	relay->failing_since = zkl_now();
 	relay->connection.tls_files = target->tls_files;
 	relay->connection.mechanism = mechanism_of(target->sasl);
 	relay->connection.credentials_file = target->credentials_file;
