@@ -21,6 +21,11 @@
 /* The largest TLS record. */
 #define BUFFER_SIZE		16384
 
+#define OPERATION_CLOSE_SESSION	((uint32_t) -11)
+
+/* How long the server gets to close the session; less than zkl_relay_stop() waits. */
+#define CLOSE_PATIENCE	ZKL_MS(180)
+
 /* One direction of an open connection. */
 typedef struct Stream
 {
@@ -35,6 +40,7 @@ typedef struct Stream
 	size_t		sent;			/* of those */
 	size_t		next_packet;	/* requests only: the offset at which one
 								 * begins; it may be beyond "len" */
+	bool		closes_session; /* requests only: that request was read */
 	char		bytes[BUFFER_SIZE];
 } Stream;
 
@@ -345,7 +351,14 @@ static size_t
 without_lone_length(Stream *stream)
 {
 	while (stream->next_packet + 4 < stream->len)
-		stream->next_packet += 4 + (size_t) zkl_get_uint32(stream->bytes + stream->next_packet);
+	{
+		const char *packet = stream->bytes + stream->next_packet;
+
+		/* length, xid, operation */
+		if (stream->next_packet + 12 <= stream->len && zkl_get_uint32(packet + 8) == OPERATION_CLOSE_SESSION)
+			stream->closes_session = true;
+		stream->next_packet += 4 + (size_t) zkl_get_uint32(packet);
+	}
 	return stream->next_packet < stream->len ? stream->next_packet : stream->len;
 }
 
@@ -411,6 +424,28 @@ turn(ZklConnection *connection, Stream streams[2])
 	return true;
 }
 
+/*
+ * Discard replies until the server closes the connection, as it does with the session. Closing a
+ * socket with unread replies resets it, and the server may then drop the requests it has not read.
+ */
+static void
+await_end_of_session(ZklEndpoint *server, char *scratch)
+{
+	ZklTime		until = zkl_now() + CLOSE_PATIENCE;
+
+	for (ZklTime left = CLOSE_PATIENCE; left > 0; left = until - zkl_now())
+	{
+		size_t		ignored = 0;
+		ZklTlsResult result = read_some(server, scratch, BUFFER_SIZE, &ignored);
+		struct pollfd fd = {server->fd, event_for(result), 0};
+
+		if (is_end(result))
+			return;
+		if (fd.events != 0)
+			(void) poll(&fd, 1, (int) (left / 1000 + 1));
+	}
+}
+
 void
 zkl_connection_forward(ZklConnection *connection)
 {
@@ -430,4 +465,6 @@ zkl_connection_forward(ZklConnection *connection)
 	for (Stream *stream = streams; stream < streams + 2; stream++)
 		while (!is_end(stream->last_read) && advance(connection, stream) && stream->awaited == 0)
 			;
+	if (streams[0].closes_session && !is_end(streams[1].last_read))
+		await_end_of_session(&connection->ends[ZKL_SIDE_SERVER], streams[1].bytes);
 }

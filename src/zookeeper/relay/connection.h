@@ -42,7 +42,10 @@ typedef struct ZklConnection
 	const ZklMechanism *mechanism;	/* NULL = no SASL */
 	const char *credentials_file;
 
-	/* When the mechanism's start() was called; 0 = it is not running. Any thread may reset it. */
+	/*
+	 * When the mechanism's start() was called; 0 = it is not running. Any
+	 * thread may reset it.
+	 */
 	_Atomic ZklTime starting_since;
 
 	const ZklRelayServer *server;

@@ -221,7 +221,10 @@ get_ticket(Kerberos *kerberos, ZklToken *token, ZklFailure *failure)
 	if (!GSS_ERROR(status.major))
 		status = advance_context(kerberos, token, &output);
 
-	/* The KDC may have a new key, with which it cannot read its earlier ticket. */
+	/*
+	 * The KDC may have a new key, with which it cannot read its earlier
+	 * ticket.
+	 */
 	if (GSS_ERROR(status.major) && is_refusal(status) && (krb5_error_code) status.minor != KRB5KDC_ERR_S_PRINCIPAL_UNKNOWN)
 		drop_tickets();
 	snprintf(text, sizeof(text), "get a ticket for zookeeper/%.60s", kerberos->host);

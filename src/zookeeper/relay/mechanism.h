@@ -37,7 +37,10 @@ typedef enum ZklSaslStep
 
 typedef struct ZklMechanism
 {
-	/* Why this build lacks the mechanism, or NULL. If it is set, the functions are not. */
+	/*
+	 * Why this build lacks the mechanism, or NULL. If it is set, the
+	 * functions are not.
+	 */
 	const char *missing;
 
 	/*

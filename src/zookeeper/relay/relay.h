@@ -14,8 +14,8 @@
  *	no_openssl.c, no_kerberos.c	their replacements in a build without those libraries
  *
  * To the library and to the lease, the relay is a network with a delay. It opens one connection to a
- * server for each of the library's, never invents a reply, never repeats a request, and has no
- * timeout. When either side ends, it closes the other. The lease rule is therefore unchanged.
+ * server for each of the library's, never invents a reply, never repeats a request, and never
+ * times out. When either side ends, it closes the other. The lease rule is therefore unchanged.
  *
  * The port gives the worker's identity to its client, so only sockets of this process are served.
  *
