@@ -203,7 +203,6 @@ query(const ZklQuestion *question, int first, ZklTime *until, int timeout)
 		if (zkl_now() >= *until)
 			break;
 	}
-	pfree(answer);
 	return NULL;
 }
 
