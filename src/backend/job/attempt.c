@@ -290,7 +290,7 @@ zkl_attempt_found_busy(ZklAttempt *attempt)
 
 	attempt->outcome = "busy";
 	note_busy(attempt, &store.record);
-	if (memcmp(&store.record.turns, &attempt->store.record.turns, sizeof(ZklTurns)) == 0)
+	if (!zkl_store_is_changed(&store))
 		return;
 	zkl_store_init(&store, attempt->store.name, ZKL_STORE_OPTIONAL);
 	do

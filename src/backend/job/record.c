@@ -249,7 +249,7 @@ parse_mode(const char *json, ZklJobMode *mode)
 static bool
 parse_turns(const char *json, ZklTurns *turns)
 {
-	char		text[ZKL_TURNS_CALLERS * TURN_LENGTH + 1];
+	char		text[ZKL_TURNS_CALLERS * TURN_LENGTH + 1] = {0};
 
 	if (!parse_text(json, text, sizeof(text)))
 		return false;
