@@ -291,6 +291,7 @@ static bool
 end_job(Connection *connection, const char *error)
 {
 	ZklTime		until = zkl_now() + REPLY_TIMEOUT;
+	const char *cause;
 
 	for (;;)
 	{
@@ -301,7 +302,13 @@ end_job(Connection *connection, const char *error)
 			break;
 		(void) poll(NULL, 0, poll_timeout(until));
 	}
-	report("could not end job \"%s\": %s", connection->options->name, connection_error(connection));
+
+	/* The detail of a loss names its cause, such as the job's timeout. */
+	cause = connection_failed_with(connection, "ZK001") ? PQresultErrorField(connection->result, PG_DIAG_MESSAGE_DETAIL) : NULL;
+	if (cause != NULL)
+		report("the attempt at job \"%s\" has failed, because its lock is lost. %s", connection->options->name, cause);
+	else
+		report("could not end job \"%s\": %s", connection->options->name, connection_error(connection));
 	return false;
 }
 

@@ -212,7 +212,9 @@ parse_operands(Options *options, char **operands, bool separated)
 		usage_error("-c needs exactly one string");
 	if (options->command != NULL)
 		return;
-	if (*operands == NULL || (!separated && (*operands)[0] == '-'))
+	if (*operands != NULL && !separated && (*operands)[0] == '-')
+		usage_error("expected NAME -- COMMAND after the options: option \"%s\" must precede NAME", *operands);
+	if (*operands == NULL)
 		usage_error("expected %s-- COMMAND after the options", options->job ? "" : "NAME ");
 	options->command = operands;
 }

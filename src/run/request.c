@@ -82,6 +82,8 @@ fail(const Connection *connection)
 		report("a superuser can grant the privileges with %s.zk_grant(ROLE, 'job')", connection->schema);
 		close_and_exit(connection, STATUS_DENIED);
 	}
+	if (connection_failed_with(connection, "22") && connection->options->name[0] == '/')
+		report("NAME is the name of a lock, such as backup/nightly, and not a file");
 	if (connection_failed_with(connection, "42883") && connection->options->job)
 		report("--job needs version 1.2 of the extension; run ALTER EXTENSION zklock UPDATE");
 	close_and_exit(connection, connection_failed_with(connection, "22") ? STATUS_USAGE : STATUS_UNAVAILABLE);

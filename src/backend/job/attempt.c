@@ -16,6 +16,7 @@
 #include "postgres.h"
 
 #include "executor/spi.h"
+#include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "storage/lwlock.h"
 #include "utils/builtins.h"
@@ -408,7 +409,12 @@ zkl_attempt_end(ZklAttempt *attempt, ZklEnding ending, const char *error)
 	report.duration = Max(zkl_now() - attempt->started_at, 1);
 	report.tick_is_over = ending == ZKL_ENDING_DONE || (attempt->mode == ZKL_JOB_NO_RETRY && attempt->claim != NULL);
 	if (error != NULL)
-		report.error = psprintf("%s: %s", attempt->caller, zkl_guess_utf8(error));
+	{
+		char	   *text = psprintf("%s: %s", attempt->caller, zkl_guess_utf8(error));
+
+		text[pg_encoding_mbcliplen(PG_UTF8, text, (int) strlen(text), ZKL_ERROR_SIZE - 1)] = '\0';
+		report.error = text;
+	}
 	attempt->started = false;
 	zkl_history_end(attempt->store.name, attempt->token, ending, error);
 

@@ -288,7 +288,7 @@ zkl_pattern_parse(const char *text, ZklPattern *pattern, ZklPatternFault *fault)
 	{
 		if (parse_interval(normal, &pattern->every))
 			return true;
-		fault->reason = "An interval must be a positive whole number of seconds, minutes, hours, days, weeks or months.";
+		fault->reason = "An interval must be a positive whole number of seconds, minutes, hours, days, weeks or months, with the unit spelled out.";
 	}
 	else if (words != ZKL_CRON_FIELDS)
 		fault->reason = "A schedule must have five fields (minute, hour, day of month, month, day of week), or be a macro or an interval with one unit.";

@@ -147,6 +147,14 @@ has_same_ticks(const ZklRecord *a, const ZklRecord *b)
 		zkl_pattern_equal(&of_a, &of_b);
 }
 
+static char *
+describe_ticks(const ZklRecord *record)
+{
+	return psprintf("schedule \"%s\", time zone \"%s\", mode \"%s\" and first_at %s",
+					record->schedule, zkl_text_for_message(record->zone), zkl_job_modes[record->mode],
+					record->first_at != DT_NOBEGIN ? timestamptz_to_str(record->first_at) : "null");
+}
+
 /*
  * Checks a change of the ticks. The new ones must lie ahead, or they could repeat work of the old
  * ones. Returns the first old tick that was due and is given up, or DT_NOBEGIN.
@@ -164,9 +172,9 @@ replace_ticks(ZklStore *store, const ZklRecord *old)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("changing the ticks or the mode of job \"%s\" requires a first_at that is not in the past",
 						zkl_text_for_message(store->name)),
-				 errdetail("The job has the schedule \"%s\" in time zone \"%s\", and the mode \"%s\".",
-						   old->schedule, zkl_text_for_message(old->zone), zkl_job_modes[old->mode]),
-				 errhint("Set first_at to now() or to the first new tick. Earlier ticks are given up.")));
+				 errdetail("The job has %s. The call has %s.", describe_ticks(old), describe_ticks(record)),
+				 errhint("To keep the ticks, repeat the job's schedule, time zone and mode, and omit first_at. "
+						 "To change them, set first_at to the first new tick; earlier ticks are then given up.")));
 	record->skipped_to = DT_NOBEGIN;
 	if (!zkl_stored_calendar(old, store->name, DEBUG1, &calendar))
 		return DT_NOBEGIN;

@@ -61,6 +61,7 @@ foreach my $case (
 	(map { [ $_, 64, qr/expected NAME after --job/ ] } [qw(--job -- echo true)], [qw(--job -q x true)]),
 	[ [qw(--job x --)], 64, qr/expected -- COMMAND/ ],
 	(map { [ [ @$_, qw(--job x -- true) ], 64, qr/--job never waits/ ] } ['-n'], [qw(-w 1)], [qw(-E 0)]),
+	[ [qw(/var/lock/x true)], 64, qr/not a file/ ],
 	[ [qw(x -- -c true)], 127, qr/could not execute "-c"/ ])
 {
 	my ($arguments, $status, $message) = @$case;
