@@ -75,7 +75,7 @@ is_close(const char *prefix)
 bool
 zkl_prefix_is_mistyped(const char *name)
 {
-	char		prefix[PART_SIZE];
+	char		prefix[PART_SIZE] = "";
 	char		last[PART_SIZE];
 
 	return split(name, prefix, last) && is_close(prefix);
@@ -84,7 +84,7 @@ zkl_prefix_is_mistyped(const char *name)
 const char *
 zkl_near_miss_of(const char *name)
 {
-	char		prefix[PART_SIZE];
+	char		prefix[PART_SIZE] = "";
 	char		last[PART_SIZE];
 
 	if (!split(name, prefix, last) || (strstr(prefix, WORD) == NULL && !is_close(prefix)))

@@ -50,13 +50,17 @@ worker_main(Datum arg)
 	SPI_execute(MyBgworkerEntry->bgw_extra, false, 0);
 	PopActiveSnapshot();
 	SPI_finish();
-	while (DatumGetInt32(arg) & STAY_IDLE)
+	if ((DatumGetInt32(arg) & STAY_IDLE) == 0)
+	{
+		CommitTransactionCommand();
+		return;
+	}
+	for (;;)
 	{
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_EXIT_ON_PM_DEATH, -1, PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 		CHECK_FOR_INTERRUPTS();
 	}
-	CommitTransactionCommand();
 }
 
 Datum
