@@ -230,7 +230,8 @@ struct ZklCoordinator
 	/* session.c: the way there */
 	LinkState	link;
 	ZklClient  *client;			/* NULL if LINK_NONE */
-	char	   *addresses;		/* the newest, NULL = none yet; for a relay, with their hosts */
+	char	   *addresses;		/* the newest, NULL = none yet; for a relay,
+								 * with their hosts */
 	char	   *client_addresses;	/* that the client was given */
 	bool		has_connected;	/* the client has: it may remember a zxid */
 	ZklTime		opened_at;
