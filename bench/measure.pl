@@ -32,16 +32,11 @@ my @sections = (
 	tls => 'ZooKeeper with TLS: a free lock, and 64 backends',
 	network => 'a round trip of 2 ms: a free lock, a handover, 100 locks at once',
 	commit => 'what a lock adds to COMMIT',
-	thousand => '1,000 waiters on one lock, on two servers',
 	held => '8,000 locks held: heartbeats, latency, memory',
 	growth => 'CPU time for ten times as many locks or fenced resources',
 	jobs => 'zk_jobs with 100 and 1,000 jobs',
 	instructions => 'instructions added to statements that use no lock',
-	token => 'zk_fencing_token in a loop',
 	guard => 'the guard at a table',
-	pgbench => 'pgbench on a server with the library, no lock used',
-	idle => 'the worker when nobody asks it',
-	calls => 'system calls of a backend and of the worker in a cycle',
 	capacity => 'how much one ensemble carries',
 );
 

@@ -1,4 +1,4 @@
-# BenchCost - what a cycle costs: CPU time of each process, sleeps, system calls, the disk.
+# BenchCost - what a cycle costs: CPU time of each process, sleeps, the disk.
 #
 # Copyright (c) 2026, zklock developers
 
@@ -13,9 +13,8 @@ use List::Util qw(max sum);
 use Time::HiRes qw(time sleep);
 use BenchRuns;
 use BenchServer;
-use ZkProcess;
 
-our @EXPORT = qw(spent pgbench_backends account costs_between with_costs disk_latency count_calls);
+our @EXPORT = qw(spent with_costs disk_latency);
 
 my $work = $ENV{ZKLOCK_WORK};
 
@@ -139,46 +138,6 @@ sub disk_latency
 	close $file;
 	unlink "$work/tmp/disk";
 	return median(@took);
-}
-
-# count_calls($server, $of, $script, $clients, $each): the system calls of the worker, or of the
-# only backend, per run of this script, by name: { futex => 1.5, ... }. So many clients run it so
-# often each, and no call before or after that is counted but those of connecting and leaving, which
-# are few. strace slows the process down, so that more gathers for it: what depends on that is less
-# than without.
-sub count_calls
-{
-	my ($server, $of, $script, $clients, $each) = @_;
-	my $gate = $server->session;
-	$gate->query('SELECT pg_advisory_lock(1)');
-	my $load = $server->pgbench_start(
-		script => "\\if :go\n$script\\else\nSELECT pg_advisory_lock_shared(1);\n\\set go true\n\\endif\n",
-		define => { go => 'false' },
-		clients => $clients,
-		transactions => $each + 1,
-		log => 0);
-	my $wait = q{FROM pg_stat_activity WHERE application_name = 'pgbench' AND wait_event = 'advisory'};
-	$server->wait_until("SELECT count(*) = $clients $wait");
-	my $pid = $of eq 'worker' ? $server->worker : $server->query("SELECT pid $wait");
-
-	my $strace = fork // die "fork: $!";
-	if ($strace == 0)
-	{
-		open STDERR, '>', "$work/tmp/strace.log";
-		exec qw(strace -c -f -o), "$work/tmp/strace", '-p', $pid or POSIX::_exit(127);
-	}
-	my $traced = poll(sub { !grep { BenchServer::slurp("$_/status") !~ /^TracerPid:\t$strace$/m } glob "/proc/$pid/task/*" }, 10);
-	$gate->query('SELECT pg_advisory_unlock(1)');
-	$load->finish;
-	$gate->close;
-	kill 'INT', $strace;
-	waitpid $strace, 0;
-	die "strace does not trace:\n" . BenchServer::slurp("$work/tmp/strace.log") unless $traced;
-
-	my %calls = map { /^\s*[\d.]+\s+[\d.]+\s+\d+\s+(\d+)\s+(?:\d+\s+)?(\w+)$/ ? ($2 => $1 / $clients / $each) : () }
-	  split /\n/, BenchServer::slurp("$work/tmp/strace");
-	delete $calls{total};
-	return \%calls;
 }
 
 1;

@@ -23,7 +23,7 @@ use ZkSecureEnsemble;
 use ZkSecurity;
 
 our @EXPORT = qw($seconds $runs @coordinators $most_nodes $full $work
-  stage progress take_turns start_ensemble ensemble stop_ensembles curator kazoo bare go_etcd cycle zklock);
+  stage progress take_turns start_ensemble ensemble stop_ensembles curator bare go_etcd cycle zklock);
 
 # What bench/run asks for: how long one measurement takes, how many there are of each kind, and on
 # which coordinators: zookeeper, etcd; and whether they have three nodes at most, or one.
@@ -138,7 +138,7 @@ sub peer_result
 	return { rate => $f[0], median => $f[1], p99 => $f[2] };
 }
 
-# Curator, kazoo, the bare C client; and Go's Mutex or etcd's lock service. $which: own (a lock for
+# Curator, the bare C client; and Go's Mutex or etcd's lock service. $which: own (a lock for
 # each client) or one (the same for all); for Curator and Go's Mutex also handover and hundred.
 #
 # One JVM serves all of Curator's measurements, so that short runs measure compiled code. Another one
@@ -154,12 +154,6 @@ sub curator
 	my ($from_curator, $to_curator) = @$jvm;
 	$to_curator->printflush(join(' ', $zk->hosts =~ s{^zookeepers://}{}r, $which, $clients, $for, $warm_up) . "\n");
 	return peer_result(scalar(<$from_curator>) // die "CuratorBench failed\n");
-}
-
-sub kazoo
-{
-	my ($zk, $which, $clients, $for) = @_;
-	return peer($zk, '/usr/bin/python3', 'bench/peers/kazoo_bench.py', $zk->hosts, $which, $clients, $for, $warm_up);
 }
 
 sub bare { my ($zk, $which, $clients, $for) = @_; return peer($zk, "$work/peers/bare", $zk->hosts, $for, 0.2); }

@@ -9,18 +9,17 @@ use strict;
 use warnings;
 
 use Exporter 'import';
-use List::Util qw(max sum);
 use POSIX qw(strftime);
 use Text::Wrap ();
 use BenchMeasure;
 use BenchRuns;
 use BenchServer;
 
-our @EXPORT = qw(tell_users users_table explain verdict goal note beside cost calls changed number us per_second with_interval before_all how_made wrapped table write_page
+our @EXPORT = qw(tell_users users_table explain verdict goal note beside cost changed number us per_second with_interval before_all how_made wrapped table write_page
   write_pages missed);
 
 my %made;
-my (@headings, %told, %header, %explained, @goals, @notes, @beside, @costs, @calls, @changes);
+my (@headings, %told, %header, %explained, @goals, @notes, @beside, @costs, @changes);
 my $missed = 0;
 
 # How many goals were not met, or how much has become worse.
@@ -129,9 +128,6 @@ sub cost
 	return;
 }
 
-# calls($whose, \%calls): a column of the table of system calls per cycle
-sub calls { my ($whose, $calls) = @_; push @calls, [ $whose, $calls ]; return; }
-
 # changed($what, $here, $there, \@ratios, 'less' or 'more', $tolerance): a row about this checkout
 # beside another one, and which of the two is better. A count has one ratio and a $tolerance, within
 # which it is the same.
@@ -176,14 +172,12 @@ sub versions
 {
 	my ($zklock) = BenchServer::slurp('zklock.control') =~ /^default_version = '(.*)'/m;
 	my ($java) = `java -version 2>&1` =~ /"(.*?)"/;
-	my ($python) = `/usr/bin/python3 --version` =~ /(\S+)$/;
 	my ($postgres) = `postgres --version` =~ /\) (.*)/;
 	my ($go) = `go version 2>/dev/null` =~ /go version go(\S+)/;
 	my ($system) = BenchServer::slurp('/etc/os-release') =~ /^PRETTY_NAME="(.*)"/m;
 	my @versions = ("zklock $zklock on PostgreSQL $postgres");
-	push @versions, sprintf 'ZooKeeper %s, with its C client %s, Apache Curator %s and Java %s, kazoo %s and Python %s',
-	  map({ package_version($_) } qw(zookeeper libzookeeper-mt2 libcurator-recipes-java)), $java // 'unknown',
-	  package_version('python3-kazoo'), $python // 'unknown'
+	push @versions, sprintf 'ZooKeeper %s, with its C client %s, Apache Curator %s and Java %s',
+	  map({ package_version($_) } qw(zookeeper libzookeeper-mt2 libcurator-recipes-java)), $java // 'unknown'
 	  if grep { $_ eq 'zookeeper' } @coordinators;
 	push @versions, sprintf 'etcd %s, with its Go client %s and Go %s', EtcdCluster::version(), package_version('golang-etcd-server-dev'), $go // 'unknown'
 	  if grep { $_ eq 'etcd' } @coordinators;
@@ -205,21 +199,6 @@ sub table
 	my ($header, @rows) = @_;
 	my $columns = () = $header =~ /\|/g;
 	return join "\n", $header, '|' . '---|' x ($columns - 1), @rows, '';
-}
-
-# The table of system calls: those that are made at least once in twenty cycles.
-sub table_of_calls
-{
-	my %most;
-	foreach my $calls (map { $_->[1] } @calls)
-	{
-		$most{$_} = max($calls->{$_}, $most{$_} // 0) foreach keys %$calls;
-	}
-	my @names = sort { $most{$b} <=> $most{$a} || $a cmp $b } grep { $most{$_} >= 0.05 } keys %most;
-	return table(
-		join(' | ', '| per cycle', map { $_->[0] } @calls) . ' |',
-		join(' | ', '| all', map { sprintf '%.1f', sum(values %{ $_->[1] }) } @calls) . ' |',
-		map { my $name = $_; join(' | ', "| `$name`", map { sprintf '%.1f', $_->[1]{$name} // 0 } @calls) . ' |' } @names);
 }
 
 # before_all(%options): what the pages say about how they were made.
@@ -279,7 +258,7 @@ sub write_pages
 		"# Measurements\n\n",
 		wrapped("Detailed benchmark results for contributors. [performance.md](../performance.md) is the summary for users. $how"),
 		"\n",
-		wrapped("The idle worker, memory and system calls are measured once. The compared clients alternate. The range in parentheses is the confidence interval "
+		wrapped("Memory is measured once. The compared clients alternate. The range in parentheses is the confidence interval "
 			  . 'of the median, at 92 % with five runs or more. Ratios are computed within each run. A goal is inconclusive if the '
 			. 'interval includes it and half the interval exceeds the difference that the goal requires.'),
 		"\n",
@@ -296,10 +275,6 @@ sub write_pages
 			. 'ZooKeeper\'s client in the worker. Sleeps per cycle are given for backends, worker and library. A batch of requests '
 			. 'counts as one request.'),
 			"\n", table('| | requests | backends | worker | library | coordinator | pgbench | sleeps | machine busy |', @costs)) : (),
-		@calls ? ("\n## System calls in a cycle\n\n",
-			wrapped('Counted with strace, which slows the process and so makes batches larger. With 64 backends, the real numbers are '
-			. 'higher.'),
-			"\n", table_of_calls()) : (),
 		@notes ? ("\n## Notes\n\n", map { wrapped("- $_", '  ') } @notes) : ());
 	return;
 }

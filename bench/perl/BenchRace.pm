@@ -17,11 +17,10 @@ our @EXPORT = qw(race figure_of %raced);
 
 # Who runs on which coordinator; the first is the one that users know, and whom the plots show.
 my %peers = (
-	zookeeper => [ 'Curator', 'kazoo', 'the C client' ],
+	zookeeper => [ 'Curator', 'the C client' ],
 	etcd => [ q(Go's Mutex), q(etcd's lock service) ]);
 my %code = (
 	'Curator' => \&curator,
-	'kazoo' => \&kazoo,
 	'the C client' => \&bare,
 	q(Go's Mutex) => sub { return go_etcd('mutex', @_) },
 	q(etcd's lock service) => sub { return go_etcd('service', @_) });

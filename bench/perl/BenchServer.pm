@@ -84,17 +84,6 @@ sub stop
 	return;
 }
 
-# With the library, or without. For a server that has a coordinator.
-sub restart
-{
-	my ($self, $preloaded) = @_;
-	(delete $self->{session})->close if $self->{session};
-	command($self->{pg_ctl}, '-w', '-t', 120, '-m', 'fast', '-D', $self->{dir}, '-l', "$self->{dir}/log",
-		'-o', '-c shared_preload_libraries=' . ($preloaded ? 'zklock' : ''), 'restart');
-	$self->wait_for_lease if $preloaded;
-	return;
-}
-
 sub wait_for_lease { my ($self) = @_; return $self->wait_until(q{SELECT state = 'connected' AND lease_left > '1 s' FROM zk_session}); }
 
 sub coordinator { my ($self) = @_; return $self->{coordinator}; }
@@ -140,11 +129,9 @@ sub wait_until
 
 =item $server->pgbench(%options)
 
-	script			text of the script; or
-	builtin			name of a built-in one
+	script			text of the script
 	clients			default 1
-	seconds			how long; or
-	transactions	how many of each client
+	seconds			how long
 	define			variables: { name => value }
 	log				0: no latencies, which cost a line in a file for each transaction
 	may_fail		1: clients may end with an error
@@ -168,21 +155,14 @@ sub pgbench_start
 	my $base = "$work/tmp/pgbench-" . $files++;
 	my $clients = $opt{clients} // 1;
 	my @call = ('pgbench', '-n', '-M', 'prepared', '-h', $work, '-p', $self->{port}, '-U', 'postgres', '-c', $clients, '-j');
-	push @call, $clients > 100 ? 8 : $clients > 1 ? 2 : 1;
-	push @call, $opt{seconds} ? ('-T', $opt{seconds} < 1 ? 1 : int($opt{seconds} + 0.5)) : ('-t', $opt{transactions});
+	push @call, $clients > 1 ? 2 : 1;
+	push @call, '-T', $opt{seconds} < 1 ? 1 : int($opt{seconds} + 0.5);
 	push @call, map { ('-D', "$_=$opt{define}{$_}") } sort keys %{ $opt{define} // {} };
 	push @call, '-l', '--log-prefix', $base unless defined $opt{log} && !$opt{log};
-	if (defined $opt{builtin})
-	{
-		push @call, '-b', $opt{builtin};
-	}
-	else
-	{
-		open my $script, '>', "$base.sql" or croak "$base.sql: $!";
-		print $script $opt{script};
-		close $script or croak "$base.sql: $!";
-		push @call, '-f', "$base.sql";
-	}
+	open my $script, '>', "$base.sql" or croak "$base.sql: $!";
+	print $script $opt{script};
+	close $script or croak "$base.sql: $!";
+	push @call, '-f', "$base.sql";
 
 	my $pid = fork // croak "fork: $!";
 	if ($pid == 0)

@@ -34,7 +34,7 @@ sub measure_against
 		$cycles->('single', 'one backend', 'own', 1, 'median');
 		$cycles->('many', '64 backends, separate locks', 'own', 64, 'rate');
 		$cycles->('handover', '64 waiters on one lock', 'one', 65, 'rate');
-		measure_transactions($is_wanted, @servers) if $coordinator == ensemble($coordinators[0], 1);
+		measure_transactions(@servers) if $is_wanted->('commit') && $coordinator == ensemble($coordinators[0], 1);
 		$_->stop foreach @servers;
 	}
 	return;
@@ -58,23 +58,23 @@ sub compare_instructions
 # What depends little on the coordinator.
 sub measure_transactions
 {
-	my ($is_wanted, @servers) = @_;
+	my @servers = @_;
 	my $run = sub {
 		my ($server, $script, $clients, $for) = @_;
 		return with_costs($server, script => $script, clients => $clients, seconds => $for);
 	};
 	my $transactions = sub {
-		my ($section, $what, $script, $clients, @fields) = @_;
-		compare($what, both($what, $run, @servers, $script, $clients), @fields) if $is_wanted->($section);
+		my ($what, $script, $clients, @fields) = @_;
+		compare($what, both($what, $run, @servers, $script, $clients), @fields);
 	};
 	my $with_lock = "BEGIN;\nSELECT zk_xact_lock_acquire('x');\n%s;\nCOMMIT;\n";
 	$_->query('CREATE TABLE written (id int)') foreach @servers;
 
-	$transactions->('commit', 'a transaction that holds a lock and writes',
+	$transactions->('a transaction that holds a lock and writes',
 		sprintf($with_lock, 'INSERT INTO written VALUES (1)'), 1, qw(median cpu_server cpu_backends));
-	$transactions->('token', '100,000 calls of `zk_fencing_token`',
+	$transactions->('100,000 calls of `zk_fencing_token`',
 		sprintf($with_lock, q{SELECT count(zk_fencing_token('x')) FROM generate_series(1, 100000)}), 1, qw(median cpu_backends));
-	$transactions->('pgbench', '`SELECT 1` where no lock is used, 4 clients', "SELECT 1;\n", 4, qw(rate cpu_backends));
+	$transactions->('`SELECT 1` where no lock is used, 4 clients', "SELECT 1;\n", 4, qw(rate cpu_backends));
 	return;
 }
 

@@ -18,7 +18,7 @@ sub section_many
 		clients => 64,
 		nodes => $_,
 		field => 'rate',
-		goals => { 'Curator' => 1.8, 'kazoo' => undef, q(Go's Mutex) => 2.5, q(etcd's lock service) => undef },
+		goals => { 'Curator' => 1.8, q(Go's Mutex) => 2.5, q(etcd's lock service) => undef },
 		users => 'Throughput: 64 connections, separate locks',
 		worker => $_ == 1)
 	  foreach 1, 3;
