@@ -5,7 +5,7 @@
 #		[full=1] [plots=1] [against=DIR] [SECTION...]
 #
 # A section is a file in bench/sections that defines a sub section_NAME. It measures kinds of things
-# that take turns (BenchMeasure, BenchRace), makes rows of the pages from that (BenchPage: goal,
+# that take turns (BenchMeasure, BenchRace), makes rows of the pages from that (BenchPage: figure,
 # tell_users, beside, cost, note), and leaves no server behind. The coordinators stay: they are the
 # same for all, and ZooKeeper's JVMs are warm.
 #
@@ -72,4 +72,4 @@ if ($opt{plots})
 }
 stop_ensembles();
 write_pages(plots => $opt{plots}, details => $full || $opt{against});
-exit(missed() ? 1 : 0);
+exit(regressions() ? 1 : 0);

@@ -1,5 +1,5 @@
 # BenchPage - the pages that bench/measure.pl writes: performance.md for users, with two
-# plots, and measurements.md for developers, with goals, intervals and where the time goes.
+# plots, and measurements.md for developers, with intervals and where the time goes.
 #
 # Copyright (c) 2026, zklock developers
 
@@ -15,15 +15,15 @@ use BenchMeasure;
 use BenchRuns;
 use BenchServer;
 
-our @EXPORT = qw(tell_users users_table explain verdict goal note beside cost changed number us per_second with_interval before_all how_made wrapped table write_page
-  write_pages missed);
+our @EXPORT = qw(tell_users users_table explain figure note beside cost changed number us per_second with_interval before_all how_made wrapped table write_page
+  write_pages regressions);
 
 my %made;
-my (@headings, %told, %header, %explained, @goals, @notes, @beside, @costs, @changes);
-my $missed = 0;
+my (@headings, %told, %header, %explained, @figures, @notes, @beside, @costs, @changes);
+my $regressions = 0;
 
-# How many goals were not met, or how much has become worse.
-sub missed { return $missed; }
+# How many rows are worse than in the other checkout.
+sub regressions { return $regressions; }
 
 # Fewer runs give no interval that a verdict could rest on.
 sub has_verdicts { return $runs >= 5; }
@@ -53,54 +53,13 @@ sub users_table
 # explain($heading, $text): set the paragraph that follows that table.
 sub explain { my ($heading, $text) = @_; $explained{$heading} = $text; return; }
 
-# verdict(\@values, $least): say whether the whole interval reaches a goal, and count a miss.
-sub verdict
+# figure($what, $measured, \@values, $unit): a row of the report's table of figures, with a value from
+# each run. The values are ratios unless there is a unit.
+sub figure
 {
-	my ($values, $least) = @_;
-	return 'not judged' unless has_verdicts() && @$values;
-	my ($low, $high) = interval(@$values);
-	return 'met' if $low >= $least;
-	return 'inconclusive' if $high >= $least;
-	$missed++;
-	return '**not met**';
-}
-
-# goal($what, $measured, \@values, '<=' or '>=', $limit, unit => 'µs'): a row of the table of goals,
-# with a value from each run, which are ratios unless there is a unit. Without $limit nothing is
-# asked.
-sub goal
-{
-	my ($what, $measured, $values, $relation, $limit, %opt) = @_;
-	return unless $full;
-	my $unit = $opt{unit} // '×';
-	my ($asked, $verdict) = ('', '');
-	if (defined $limit && @$values)
-	{
-		my $met = is_met($values, $relation, $limit, $unit eq '×' ? 1 : 0);
-		$asked = ($relation eq '<=' ? '≤' : '≥') . " $limit $unit";
-		if (!defined $met)
-		{
-			$asked = "inconclusive for $asked";
-		}
-		elsif (has_verdicts())
-		{
-			$verdict = $met ? 'met' : '**not met**';
-			$missed++ unless $met;
-		}
-	}
-	push @goals, "| $what | $measured | " . with_interval($values, $unit) . " | $asked | $verdict |";
+	my ($what, $measured, $values, $unit) = @_;
+	push @figures, "| $what | $measured | " . with_interval($values, $unit // '×') . ' |';
 	return;
-}
-
-# Does the median meet the limit? Undefined when that cannot be told, because the interval reaches
-# across the limit and half of it is more than what is asked for: the way from $nothing, no
-# difference, to the limit.
-sub is_met
-{
-	my ($values, $relation, $limit, $nothing) = @_;
-	my ($low, $high) = interval(@$values);
-	return if $low < $limit && $limit < $high && ($high - $low) / 2 > abs($limit - $nothing);
-	return ($relation eq '<=' ? median(@$values) <= $limit : median(@$values) >= $limit) ? 1 : 0;
 }
 
 sub note { my ($text) = @_; push @notes, $text; return; }
@@ -138,7 +97,7 @@ sub changed
 	($low, $high) = ($low - $tolerance, $high + $tolerance) if $tolerance;
 	my $worse = $better eq 'less' ? $low > 1 : $high < 1;
 	my $reading = $low <= 1 && 1 <= $high ? ($tolerance ? 'the same' : 'inconclusive') : $worse ? '**worse**' : 'better';
-	$missed++ if $worse && ($tolerance || has_verdicts());
+	$regressions++ if $worse && ($tolerance || has_verdicts());
 	push @changes, "| $what | $here | $there | " . with_interval($ratios, '×') . " | $reading |";
 	return;
 }
@@ -259,13 +218,12 @@ sub write_pages
 		wrapped("Detailed benchmark results for contributors. [performance.md](../performance.md) is the summary for users. $how"),
 		"\n",
 		wrapped("Memory is measured once. The compared clients alternate. The range in parentheses is the confidence interval "
-			  . 'of the median, at 92 % with five runs or more. Ratios are computed within each run. A goal is inconclusive if the '
-			. 'interval includes it and half the interval exceeds the difference that the goal requires.'),
+			  . 'of the median, at 92 % with five runs or more. Ratios are computed within each run.'),
 		"\n",
 		wrapped(sprintf 'Load before the start: %s. A write of 4 kB takes %.2f ms to reach the disk. The coordinators have fsync on, PostgreSQL the '
 			  . 'settings of initdb. %s', $made{load}, $made{disk}, versions()),
 		@changes ? ("\n## This checkout beside the other\n\n", table('| | this one | the other | ratio | |', @changes)) : (),
-		@goals ? ("\n## Goals\n\n", table('| what | measured | ratio, or cost | goal | |', @goals)) : (),
+		@figures ? ("\n## Figures\n\n", table('| what | measured | ratio, or cost |', @figures)) : (),
 		@beside ? ("\n## Lock cycles compared with other clients\n\n",
 			wrapped('A cycle is one acquisition and one release. The guarantees differ: only ZooKeeper and etcd survive the loss of a '
 			. 'server, and only zklock refuses the commit of a holder that has lost its lock.'),

@@ -38,7 +38,7 @@ sub figure_of { my ($field, $r) = @_; return $field eq 'median' ? us($r->{median
 #	clients	how many
 #	nodes	of the coordinator (default 1)
 #	field	what is compared: median (of the latency) or rate
-#	goals	{ peer => how many times its figure }; undef: only to be beside it. Who is not named does not run
+#	peers	the clients to compare with; others do not run
 #	users	the line for users, which is about one node
 #	worker	report the worker's CPU time in a cycle
 #	runs	how many, if not the usual number
@@ -47,13 +47,14 @@ sub race
 	my ($what, %opt) = @_;
 	my ($which, $clients, $field) = @opt{qw(which clients field)};
 	my $nodes = $opt{nodes} // 1;
+	my %is_wanted = map { $_ => 1 } @{ $opt{peers} };
 	return if $nodes > $most_nodes;
 	foreach my $kind (@coordinators)
 	{
 		my $coordinator = ensemble($kind, $nodes);
 		my $product = $coordinator->product;
 		my $server = BenchServer->new('a', coordinator => $coordinator);
-		my @peers = grep { exists $opt{goals}{$_} } $full ? @{ $peers{$kind} } : $peers{$kind}[0];
+		my @peers = grep { $is_wanted{$_} } $full ? @{ $peers{$kind} } : $peers{$kind}[0];
 		stage($what, $kind, "nodes: $nodes");
 		my $r = take_turns($opt{runs} // $runs,
 			zklock => sub { return zklock($server, $which, $clients, @_) },
@@ -65,13 +66,11 @@ sub race
 		{
 			my $figures = figure_of($field, $r->{zklock}) . ", $peer " . figure_of($field, $r->{$peer});
 			my @ratios = ratios($r, 'zklock', $peer, $field);
-			goal("$what, $where: compared with $peer", $figures, \@ratios, $field eq 'median' ? '<=' : '>=', $opt{goals}{$peer})
-			  if defined $opt{goals}{$peer};
+			figure("$what, $where: compared with $peer", $figures, \@ratios);
 			tell_users("On $product, compared with $peer", $opt{users}, figure_of($field, $r->{zklock}), "$peer: " . figure_of($field, $r->{$peer}), \@ratios)
 			  if $opt{users} && $nodes == 1 && $peer eq $peers[0];
 		}
-		goal("$what, $where: CPU time of the worker in a cycle", '', [ grep { defined } map { $_->{cpu_server} } @{ $r->{zklock}{all} } ],
-			'<=', undef, unit => 'µs')
+		figure("$what, $where: CPU time of the worker in a cycle", '', [ grep { defined } map { $_->{cpu_server} } @{ $r->{zklock}{all} } ], 'µs')
 		  if $opt{worker};
 		beside("$_, $what, $where", $r->{$_}) foreach 'zklock', @peers;
 		cost("$what, $where", $r->{zklock});

@@ -59,11 +59,10 @@ sub section_commit
 		foreach my $apart (reverse sort keys %$turns)
 		{
 			my $r = $turns->{$apart};
-			goal("what a transaction-level lock adds to COMMIT, $what{$sort}, " . ($apart ? 'the worker on another processor' : 'wherever the kernel puts the worker'),
-				us($r->{with}) . ', without ' . us($r->{without}), [ map { $_->{with} - $_->{without} } @{ $r->{all} } ],
-				'<=', undef, unit => 'µs');
-			goal('the same with a backend-level lock that is kept: the checks, and no release',
-				us($r->{kept}) . ', without ' . us($r->{without}), [ map { $_->{kept} - $_->{without} } @{ $r->{all} } ], '<=', undef, unit => 'µs')
+			figure("what a transaction-level lock adds to COMMIT, $what{$sort}, " . ($apart ? 'the worker on another processor' : 'wherever the kernel puts the worker'),
+				us($r->{with}) . ', without ' . us($r->{without}), [ map { $_->{with} - $_->{without} } @{ $r->{all} } ], 'µs');
+			figure('the same with a backend-level lock that is kept: the checks, and no release',
+				us($r->{kept}) . ', without ' . us($r->{without}), [ map { $_->{kept} - $_->{without} } @{ $r->{all} } ], 'µs')
 			  if $apart || $processors == 1;
 		}
 		my $r = $turns->{0};

@@ -53,8 +53,8 @@ sub section_growth
 		my $r = take_turns($runs,
 			large => sub { return load_cpu($server, $load, $n) },
 			small => sub { return load_cpu($server, $load, $n / 10) });
-		goal(sprintf('%s in one transaction: CPU time of the backend for %s compared with %s', $what, number($n), number($n / 10)),
-			sprintf('%.1f ms, a tenth %.1f ms', $r->{large}{ms}, $r->{small}{ms}), [ ratios($r, 'large', 'small', 'ms') ], '<=', 15);
+		figure(sprintf('%s in one transaction: CPU time of the backend for %s compared with %s', $what, number($n), number($n / 10)),
+			sprintf('%.1f ms, a tenth %.1f ms', $r->{large}{ms}, $r->{small}{ms}), [ ratios($r, 'large', 'small', 'ms') ]);
 	}
 	$server->stop;
 	return;

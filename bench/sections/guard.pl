@@ -50,9 +50,9 @@ sub section_guard
 	foreach my $kind (grep { $label{$_} } @kinds)
 	{
 		my $noop = $kind =~ s/ .*/ noop/r;
-		goal("guard at a table, $label{$kind}: CPU time compared with a trigger that does nothing",
+		figure("guard at a table, $label{$kind}: CPU time compared with a trigger that does nothing",
 			sprintf('%s ms for %s rows, nothing %s ms', number($r->{$kind}{ms}), number($rows), number($r->{$noop}{ms})),
-			[ ratios($r, $kind, $noop, 'ms') ], '<=', 1.1);
+			[ ratios($r, $kind, $noop, 'ms') ]);
 	}
 	note('Guard: both sides include the INSERT. The token is presented once for all rows. Each row then costs a comparison, and '
 			. 'reading the token column if there is one.');

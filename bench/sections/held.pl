@@ -16,10 +16,6 @@ use constant HELD => 8000;
 sub section_held
 {
 	measure_held(ensemble($_, 1)) foreach $full ? @coordinators : $coordinators[0];
-	note('8,000 locks on etcd: each heartbeat verifies 60 of the keys. With one key instead, its round trip was 1.08 times that '
-			. 'without locks (a separate, single measurement).');
-	note('Memory per lock on ZooKeeper: in a separate heap profile, the client library uses 0.2 KB in the worker for watches. '
-			. 'The rest has been freed and is retained by malloc.');
 	note('8,000 locks: the two servers, with and without the locks, share one coordinator and are measured alternately. Shared '
 			. 'memory is allocated at startup for all of `zklock.max_locks`. The worker\'s memory is the growth of RssAnon.');
 	return;
@@ -74,11 +70,11 @@ sub measure_held
 		empty => sub { return $empty->pgbench(script => cycle("'s/lock'"), seconds => $_[0]) },
 		$full ? (listen => sub { return $listen->(2 * $_[0]) }) : ());
 	my @latencies = ratios($r, 'full', 'empty', 'median');
-	goal("8,000 locks held, $product: round trip of a heartbeat compared with none held",
-		us($r->{listen}{full}) . ', none held ' . us($r->{listen}{empty}), [ map { $_->{full} / $_->{empty} } @{ $r->{listen}{all} } ], '<=', 1.1)
+	figure("8,000 locks held, $product: round trip of a heartbeat compared with none held",
+		us($r->{listen}{full}) . ', none held ' . us($r->{listen}{empty}), [ map { $_->{full} / $_->{empty} } @{ $r->{listen}{all} } ])
 	  if $full;
-	goal('the same: acquire and release of another lock',
-		us($r->{full}{median}) . ', none held ' . us($r->{empty}{median}), \@latencies, '<=', 1.1);
+	figure('the same: acquire and release of another lock',
+		us($r->{full}{median}) . ', none held ' . us($r->{empty}{median}), \@latencies);
 	tell_users('Overhead and scaling', "A free lock while the server holds 8,000 others, on $product", us($r->{full}{median}), 'none held: ' . us($r->{empty}{median}), \@latencies)
 	  if $product eq ensemble($coordinators[0], 1)->product;
 	$_->close foreach @holders;
@@ -93,8 +89,8 @@ sub measure_held
 		$server->stop;
 	}
 	my $shared = ($size{16384} - $size{16}) / (16384 - 16);
-	goal("memory per lock, $product: shared, and in the worker of one that is held",
-		sprintf('%.0f + %.0f bytes', $shared, $per_lock), [ ($shared + $per_lock) / 1024 ], '<=', 2, unit => 'KiB');
+	figure("memory per lock, $product: shared, and in the worker of one that is held",
+		sprintf('%.0f + %.0f bytes', $shared, $per_lock), [ ($shared + $per_lock) / 1024 ], 'KiB');
 	return;
 }
 

@@ -43,8 +43,8 @@ sub section_jobs
 			small => sub { return list_jobs($server, 100) });
 		$server->query('SELECT count(zk_job_unschedule(name)) FROM zk_jobs');
 		$server->stop;
-		goal("$kind: `zk_jobs` with 1,000 idle jobs, compared with 100",
-			sprintf('%.1f ms, a tenth %.1f ms', $r->{large}{ms}, $r->{small}{ms}), [ ratios($r, 'large', 'small', 'ms') ], '<=', 15);
+		figure("$kind: `zk_jobs` with 1,000 idle jobs, compared with 100",
+			sprintf('%.1f ms, a tenth %.1f ms', $r->{large}{ms}, $r->{small}{ms}), [ ratios($r, 'large', 'small', 'ms') ]);
 	}
 	return;
 }

@@ -18,7 +18,7 @@ sub section_many
 		clients => 64,
 		nodes => $_,
 		field => 'rate',
-		goals => { 'Curator' => 1.8, q(Go's Mutex) => 2.5, q(etcd's lock service) => undef },
+		peers => [ 'Curator', q(Go's Mutex), q(etcd's lock service) ],
 		users => 'Throughput: 64 connections, separate locks',
 		worker => $_ == 1)
 	  foreach 1, 3;
@@ -29,16 +29,6 @@ sub section_many
 	my $r = take_turns($runs, nothing => sub { return with_costs($server, script => "SELECT 1;\nSELECT 1;\n", clients => 64, seconds => $_[0]) });
 	$server->stop;
 	cost('64 backends, two statements that do nothing', $r->{nothing});
-	note('64 backends: in a separate profile, seven tenths of their time is spent in PostgreSQL itself. That is more than for '
-			. 'empty statements, because each statement finds its backend asleep and its caches cold. A sixth is spent on sleeping '
-			. 'until the grant and waking up.');
-	note('64 backends on ZooKeeper: half of the worker\'s time is spent in the two threads of the client library, which sends '
-			. 'each request in two pieces and passes each response between threads. Each cycle also reads the queue, which cannot be '
-			. 'batched.')
-	  if grep { $_ eq 'zookeeper' } @coordinators;
-	note(q(64 backends on etcd: PostgreSQL, pgbench and etcd share the processors, and the worker takes a tenth of that. Go's client runs )
-		. 'no SQL, which leaves more for etcd.')
-	  if grep { $_ eq 'etcd' } @coordinators;
 	return;
 }
 

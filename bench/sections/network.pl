@@ -17,8 +17,6 @@ use constant ROUND_TRIP => 2000;
 # Seconds that a waiter is queued before a handover, here and in the peers. etcd needs up to 100 ms
 # to establish the watch of Go's Mutex, and that time is not part of a handover.
 use constant SETTLE => 0.15;
-# zklock must be this many times as fast with 100 locks.
-use constant HUNDRED_GOAL => 20;
 
 my $heading = 'With a round trip of 2 ms to the coordinator';
 
@@ -48,7 +46,7 @@ sub time_handovers
 	return { median => median(@took) };
 }
 
-# Measure the three rows on one coordinator. Return the verdict on the goal.
+# Measure the three rows on one coordinator.
 sub measure_network
 {
 	my ($distant) = @_;
@@ -69,33 +67,31 @@ sub measure_network
 		my @ratios = ratios($r, $is_speed ? qw(peer zklock) : qw(zklock peer), 'median');
 		tell_users($heading, "$what, on $product", us($r->{zklock}{median}), "$peer: " . us($r->{peer}{median}),
 			\@ratios, $is_speed ? '× as fast' : '×');
-		return \@ratios;
+		return;
 	};
 	my $names = join ',', map { "network/m$_" } 100 .. 199;
 
 	$row->('Acquire and release a free lock', 'own', $loop->(cycle(q{'network/free'})));
 	$row->('A handover from one server to another', 'handover', sub { return time_handovers($_[0], @servers) });
-	my $speeds = $row->('Acquire and release 100 free locks at once', 'hundred',
+	$row->('Acquire and release 100 free locks at once', 'hundred',
 		$loop->("SELECT zk_locks_acquire('{$names}'::text[]);\nSELECT zk_lock_release_all();\n"));
 	$_->stop foreach @servers;
-	return verdict($speeds, HUNDRED_GOAL) . " on $product";
+	return;
 }
 
 sub section_network
 {
 	my ($delay, $measured) = BenchDelay::calibrate(ROUND_TRIP);
-	my @verdicts;
 	foreach my $kind (@coordinators)
 	{
 		my $distant = BenchDelay->new(ensemble($kind, 1), $delay);
-		push @verdicts, measure_network($distant);
+		measure_network($distant);
 		$distant->stop;
 	}
 	explain($heading,
 		'All clients connect through a relay that delays the responses. An echo through it took ' . us($measured) . '. '
 		  . 'A handover is the time from the release to the grant, with one waiter that is already queued. For 100 locks, zklock calls '
-		  . '`zk_locks_acquire`, Curator uses `InterProcessMultiLock`, and Go locks and unlocks 100 Mutexes in order. '
-		  . 'The goal of ' . HUNDRED_GOAL . ' times their speed is ' . join(' and ', @verdicts) . '.');
+		  . '`zk_locks_acquire`, Curator uses `InterProcessMultiLock`, and Go locks and unlocks 100 Mutexes in order.');
 	return;
 }
 

@@ -12,12 +12,11 @@ use BenchRace;
 
 sub draw_plots
 {
-	my %goals = (q(Curator) => undef, q(Go's Mutex) => undef);
 	my $lines = sub {
 		my ($which, $field, $scale, @at) = @_;
 		# what the sections have measured is there already
 		race($which eq 'own' ? "$_ backends, separate locks" : $_ - 1 . ' waiters on one lock',
-			which => $which, clients => $_, field => $field, goals => \%goals, runs => $full || $runs < 3 ? $runs : 3)
+			which => $which, clients => $_, field => $field, peers => [ 'Curator', q(Go's Mutex) ], runs => $full || $runs < 3 ? $runs : 3)
 		  foreach grep { !$raced{$which}{$_} } @at;
 		my @names = map { $_ eq 'etcd' ? ('zklock, etcd', q(Go's Mutex)) : ('zklock, ZooKeeper', 'Curator') } @coordinators;
 		return [ map { my $name = $_; ($name => [ map { $raced{$which}{$_}{$name}{$field} * $scale } @at ]) } @names ];

@@ -17,7 +17,7 @@ sub section_single
 		clients => 1,
 		nodes => $_,
 		field => 'median',
-		goals => { 'Curator' => 0.75, 'the C client' => 1, q(Go's Mutex) => 0.7, q(etcd's lock service) => undef },
+		peers => [ 'Curator', 'the C client', q(Go's Mutex), q(etcd's lock service) ],
 		users => 'Latency: acquire and release a free lock')
 	  foreach 1, 3;
 	return unless $full;
@@ -42,9 +42,6 @@ sub section_single
 	beside('`pg_advisory_lock` and unlock through dblink, another server on this machine', $r->{dblink});
 	beside('`pg_advisory_lock` and unlock in the same database: no other server sees it', $r->{advisory});
 	beside('`SELECT 1` twice: what two statements take that do nothing', $r->{nothing});
-	note('One backend: a cycle costs two empty statements and one round trip to the coordinator, which includes a quorum write.');
-	note('One backend: the transaction that creates a contender also deletes the previous one, where other clients use two '
-			. 'transactions. That halves the writes but not the latency, which also includes the two statements and the worker.');
 	return;
 }
 

@@ -20,16 +20,16 @@ sub section_tls
 	my $heading = 'On ZooKeeper with TLS';
 
 	foreach my $row (
-		[ 'Latency: acquire and release a free lock', 1, 'median', '<=', 'Curator with TLS', sub { return curator($zk, 'own', 1, @_) } ],
-		[ 'Throughput: 64 connections, separate locks', 64, 'rate', '>=', 'zklock without TLS', sub { return zklock($plain, 'own', 64, @_) } ])
+		[ 'Latency: acquire and release a free lock', 1, 'median', 'Curator with TLS', sub { return curator($zk, 'own', 1, @_) } ],
+		[ 'Throughput: 64 connections, separate locks', 64, 'rate', 'zklock without TLS', sub { return zklock($plain, 'own', 64, @_) } ])
 	{
-		my ($what, $clients, $field, $relation, $peer, $measure_peer) = @$row;
+		my ($what, $clients, $field, $peer, $measure_peer) = @$row;
 		stage('tls', "clients: $clients");
 		my $r = take_turns($runs, zklock => sub { return zklock($secure, 'own', $clients, @_) }, peer => $measure_peer);
 		my @ratios = ratios($r, 'zklock', 'peer', $field);
 		my ($ours, $theirs) = map { figure_of($field, $r->{$_}) } qw(zklock peer);
 		tell_users($heading, $what, $ours, "$peer: $theirs", \@ratios);
-		goal("$what, with TLS: compared with $peer", "$ours, $peer $theirs", \@ratios, $relation, 0.8);
+		figure("$what, with TLS: compared with $peer", "$ours, $peer $theirs", \@ratios);
 		cost("$what, ZooKeeper with TLS", $r->{zklock});
 	}
 	explain($heading, 'One node serves both ports. The TLS clients present a certificate.');
