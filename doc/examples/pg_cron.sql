@@ -17,7 +17,7 @@ GRANT SELECT, INSERT ON entry TO billing;
 -- ---------------------------------------------------------------------
 -- 2. On each server, as a superuser, in the database that cron.database_name names.
 --    postgresql.conf has shared_preload_libraries = 'zklock, pg_cron'
---    and cron.use_background_workers = on.
+--    and, with pg_cron 1.5 or later, cron.use_background_workers = on.
 
 CREATE EXTENSION IF NOT EXISTS zklock;
 CREATE EXTENSION IF NOT EXISTS pg_cron;

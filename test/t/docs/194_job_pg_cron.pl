@@ -78,5 +78,10 @@ is(sql($ledger, q{SELECT (tick AT TIME ZONE 'Europe/Berlin')::date = (SELECT max
 like(sql($_, $block{state}), qr{^billing/nightly\|idle\|[^|]+\|[^|]+\|[ab]\|$}, 'zk_jobs shows the job on ' . $_->name) foreach @servers;
 like(slurp_file($ledger->logfile), qr/identity="billing" method=scram-sha-256/, 'billing has logged in with its password');
 
+my %extensions = slurp_file("$doc/extensions.md") =~ /^```sql (\w+)\n(.*?)^```$/msg;
+sql($servers[0], $extensions{purge} . q{UPDATE cron.job_run_details SET end_time = end_time - interval '8 days' WHERE runid = 1});
+sql($servers[0], sql($servers[0], q{SELECT command FROM cron.job WHERE jobname = 'purge'}));
+is(sql($servers[0], 'SELECT min(runid) FROM cron.job_run_details'), 2, 'the purge of doc/extensions.md removes only the old run');
+
 $_->stop foreach @servers, $ledger;
 done_testing();
