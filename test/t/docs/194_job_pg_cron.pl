@@ -78,6 +78,39 @@ is(sql($ledger, q{SELECT (tick AT TIME ZONE 'Europe/Berlin')::date = (SELECT max
 like(sql($_, $block{state}), qr{^billing/nightly\|idle\|[^|]+\|[^|]+\|[ab]\|$}, 'zk_jobs shows the job on ' . $_->name) foreach @servers;
 like(slurp_file($ledger->logfile), qr/identity="billing" method=scram-sha-256/, 'billing has logged in with its password');
 
+# The recipes of doc/operations.md and doc/troubleshooting.md. The first host of the target is down.
+my %recipe = map { slurp_file("$doc/$_.md") =~ /^```sql ([\w-]+)\n(.*?)^```$/msg } qw(operations troubleshooting);
+my $down = PostgreSQL::Test::Utils::tempdir_short();
+sql($_, $recipe{'target-hosts'} =~ s/ledger1\.example,ledger2\.example/$down,$host/r . q{SELECT cron.alter_job(jobid, active => false) FROM cron.job})
+  foreach @servers;
+my ($call) = $block{job} =~ /(CALL zk_job_run_due.*) \$\$/;
+my $entries = sql($ledger, 'SELECT * FROM entry ORDER BY day');
+my ($last, $before) = split /\|/, sql($ledger, 'SELECT max(day), max(day) - 1 FROM entry');
+
+# Removes the last night from the target, and waits until the lock is free.
+sub repair
+{
+	my $operator = ZkTest::Session->new($servers[0]);
+	my $token = $operator->query($recipe{'repair-lock'});
+	sql($ledger, $recipe{'repair-target'} =~ s/\b157\b/$token/r =~ s/2026-03-10/$last/r =~ s/2026-03-09 02:00/$before 02:00/r);
+	$operator->quit;
+	$servers[0]->poll_query_until('postgres', q{SELECT count(*) = 0 FROM zk_lock_queue('billing/nightly')}) or die 'the lock stays taken';
+	return;
+}
+sub call_as_billing { return join '', ($servers[0]->psql('postgres', $call, extra_params => [ '-U', 'billing' ]))[ 1, 2 ]; }
+
+repair();
+is(sql($ledger, 'SELECT max(day) FROM entry'), $before, 'the repair removes the last night from the guarded table');
+like(call_as_billing(), qr/^done\|/, 'the next call repeats it, through the second host');
+is(sql($ledger, 'SELECT * FROM entry ORDER BY day'), $entries, 'each night is there once');
+
+repair();
+sql($ledger, 'REVOKE INSERT ON entry FROM billing');
+like(call_as_billing(), qr/permission denied/, 'a tick fails');
+like(sql($servers[0], $recipe{'job-state'}), qr/^failing\|.*42501/, 'the state shows that');
+sql($servers[0], $recipe{'skip-tick'});
+like(call_as_billing(), qr/^not due\|/, 'the tick is given up');
+
 my %extensions = slurp_file("$doc/extensions.md") =~ /^```sql (\w+)\n(.*?)^```$/msg;
 sql($servers[0], $extensions{purge} . q{UPDATE cron.job_run_details SET end_time = end_time - interval '8 days' WHERE runid = 1});
 sql($servers[0], sql($servers[0], q{SELECT command FROM cron.job WHERE jobname = 'purge'}));
