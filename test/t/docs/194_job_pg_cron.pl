@@ -81,7 +81,7 @@ like(slurp_file($ledger->logfile), qr/identity="billing" method=scram-sha-256/, 
 # The recipes of doc/operations.md and doc/troubleshooting.md. The first host of the target is down.
 my %recipe = map { slurp_file("$doc/$_.md") =~ /^```sql ([\w-]+)\n(.*?)^```$/msg } qw(operations troubleshooting);
 my $down = PostgreSQL::Test::Utils::tempdir_short();
-sql($_, $recipe{'target-hosts'} =~ s/ledger1\.example,ledger2\.example/$down,$host/r . q{SELECT cron.alter_job(jobid, active => false) FROM cron.job})
+sql($_, $recipe{'target-hosts'} =~ s/ledger1\.example,ledger2\.example/$down,$host/r . 'UPDATE cron.job SET active = false')
   foreach @servers;
 my ($call) = $block{job} =~ /(CALL zk_job_run_due.*) \$\$/;
 my $entries = sql($ledger, 'SELECT * FROM entry ORDER BY day');
