@@ -1,5 +1,5 @@
 # BenchPage - the pages that bench/measure.pl writes: performance.md for users, with two
-# plots, and measurements.md for developers, with intervals and where the time goes.
+# plots, and report.md for developers, which bench/run prints and never publishes.
 #
 # Copyright (c) 2026, zklock developers
 
@@ -9,7 +9,7 @@ use strict;
 use warnings;
 
 use Exporter 'import';
-use POSIX qw(strftime);
+use POSIX ();
 use Text::Wrap ();
 use BenchMeasure;
 use BenchRuns;
@@ -127,14 +127,15 @@ sub with_interval
 
 sub package_version { my ($package) = @_; return `dpkg-query -W -f '\${Version}' $package 2>/dev/null` || 'unknown'; }
 
+sub zklock_version { return (BenchServer::slurp('zklock.control') =~ /^default_version = '(.*)'/m)[0]; }
+
 sub versions
 {
-	my ($zklock) = BenchServer::slurp('zklock.control') =~ /^default_version = '(.*)'/m;
 	my ($java) = `java -version 2>&1` =~ /"(.*?)"/;
 	my ($postgres) = `postgres --version` =~ /\) (.*)/;
 	my ($go) = `go version 2>/dev/null` =~ /go version go(\S+)/;
 	my ($system) = BenchServer::slurp('/etc/os-release') =~ /^PRETTY_NAME="(.*)"/m;
-	my @versions = ("zklock $zklock on PostgreSQL $postgres");
+	my @versions = ("PostgreSQL $postgres");
 	push @versions, sprintf 'ZooKeeper %s, with its C client %s, Apache Curator %s and Java %s',
 	  map({ package_version($_) } qw(zookeeper libzookeeper-mt2 libcurator-recipes-java)), $java // 'unknown'
 	  if grep { $_ eq 'zookeeper' } @coordinators;
@@ -180,14 +181,14 @@ sub how_made
 	my $busy = sprintf ' The machine was %s: its processors were %d %% busy before the start.',
 	  $made{busy} <= $ENV{ZKLOCK_QUIET} ? 'quiet' : '**not quiet**', $made{busy};
 	my $look = ' ' . ($what // "Times and rates are medians of $runs runs of $seconds s." . (has_verdicts() ? '' : ' **That is too few runs for a verdict.**'));
-	return sprintf('Made by `%s` on %s, on one machine (%s).', $made{command}, strftime('%Y-%m-%d', gmtime), $machine) . $busy . $look;
+	return sprintf('Made by `%s` with zklock %s, on one machine (%s).', $made{command}, zklock_version(), $machine) . $busy . $look;
 }
 
 # write_pages(%options): write performance.md, if there is something for it,
 # into $ZKLOCK_WORK.
 #
 #	plots		were plots drawn?
-#	details		write measurements.md too
+#	details		write report.md too
 sub write_pages
 {
 	my (%opt) = @_;
@@ -195,27 +196,28 @@ sub write_pages
 
 	write_page('performance.md',
 		"# Performance\n\n",
-		wrapped('Latency and throughput of zklock, compared with other clients. A ratio below 1 favors zklock for times, and a ratio '
-			. 'above 1 for rates (/s). The range in parentheses is the confidence interval of the ratio. If it includes 1, the '
-			. 'comparison is inconclusive. Each column is a separate median, so the ratio can differ from the quotient of the two figures.'),
+		wrapped('Latency and throughput of zklock, compared with other clients. A ratio is the figure of zklock divided by the other: '
+			. 'below 1 favors zklock for times, and above 1 for rates (/s). "As fast" marks the inverse ratio of two times. The range in '
+			. 'parentheses is the confidence interval of the ratio. If it includes 1, the comparison is inconclusive. Each column is a '
+			. 'separate median, so the ratio can differ from the quotient of the two figures.'),
 		"\n",
 		(map { ("## $_\n\n", table($header{$_}, @{ $told{$_} }), "\n", $explained{$_} ? (wrapped($explained{$_}), "\n") : ()) } @headings),
 		$opt{plots} ? ("## Scaling with the number of connections\n\n", "![latency by number of connections](performance-latency.svg)\n\n",
 			"![handovers by number of waiters](performance-handover.svg)\n\n") : (),
 		"## Method\n\n",
-		wrapped('Locks are acquired in a loop without pauses, and their names are reused. Unlike the other clients, zklock does not '
+		wrapped('Locks are acquired in a loop without pauses, and their names are reused. The compared clients alternate, and ratios are '
+			. 'computed within each run. Unlike the other clients, zklock does not '
 			. 'wait for the coordinator on release: it batches the release with the next request.'),
 		"\n",
 		wrapped('The coordinator, a single node with fsync on, shared one machine with PostgreSQL and the clients. Your times depend '
 			  . "on your network and disks more than the ratios do. $how"
-			  . ($opt{plots} ? ' See [capacity.md](capacity.md) for sizing a coordinator. [measurements.md](results/measurements.md) has the results of '
-				  . 'the long run: three nodes, more clients, long queues and a CPU profile.' : '')))
+			  . ($opt{plots} ? ' See [capacity.md](capacity.md) for sizing a coordinator.' : '')))
 	  if @headings;
 	return unless $opt{details};
 
-	write_page('measurements.md',
-		"# Measurements\n\n",
-		wrapped("Detailed benchmark results for contributors. [performance.md](../performance.md) is the summary for users. $how"),
+	write_page('report.md',
+		"# Report\n\n",
+		wrapped($how),
 		"\n",
 		wrapped("Memory is measured once. The compared clients alternate. The range in parentheses is the confidence interval "
 			  . 'of the median, at 92 % with five runs or more. Ratios are computed within each run.'),

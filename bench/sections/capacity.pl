@@ -276,7 +276,7 @@ END
 		etcd => <<'END',
 **On etcd**, the first limit is the database size. History grows with each cycle until it is compacted. At 2 GB, or
 `--quota-backend-bytes`, etcd raises an alarm and no new lock can be acquired. The alarm can come late
-([etcd.md](etcd.md)), so the benchmark requested a lease every second. With a retention of one hour,
+([etcd.md](etcd.md)); the time to failure ends when etcd refuses a lease. With a retention of one hour,
 the database holds up to two hours of history. A sustained rate above that in the table needs a shorter retention or a larger
 quota, and longer names need more space. The next limit is the disk. A lock's queue is limited to about 100,000 contenders,
 because zklock rejects responses above 64 MB.

@@ -29,7 +29,7 @@ sub section_instructions
 		'Counted by `bench/run --only instructions` with `valgrind --tool=callgrind` in single-user mode, with and without zklock in '
 		  . '`shared_preload_libraries`. Each figure is the mean of ' . number(STATEMENTS) . ' statements, each in its own transaction, '
 		  . "on PostgreSQL $postgres with gcc $compiler on " . (POSIX::uname())[4] . '. The periodic flush of statistics is left out, so the load of the '
-		  . 'machine does not affect the counts. Memory alignment changes them slightly.');
+		  . 'machine does not affect the counts.');
 	return;
 }
 
