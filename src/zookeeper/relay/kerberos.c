@@ -246,7 +246,12 @@ verify_server(Kerberos *kerberos, ZklToken *token, ZklFailure *failure)
 						kerberos->host);
 	}
 	status = advance_context(kerberos, token, &output);
-	return take_token(token, &output, failure) && succeeded(status, "verify the server", failure) &&
+	if (!take_token(token, &output, failure))
+		return false;
+	/* A server with DIGEST-MD5 has sent its challenge. */
+	if (GSS_ROUTINE_ERROR(status.major) == GSS_S_DEFECTIVE_TOKEN)
+		return zkl_fail(failure, ZKL_TROUBLE_LOGIN, "the server does not offer SASL with Kerberos; check zklock.sasl");
+	return succeeded(status, "verify the server", failure) &&
 		(status.major == GSS_S_COMPLETE || zkl_fail(failure, ZKL_TROUBLE_LOGIN, "Kerberos could not verify the server"));
 }
 

@@ -75,6 +75,10 @@ restart_with($node, "zklock.hosts = '" . $open->hosts . q{'});
 refuses($node, qr/does not offer SASL with Kerberos/, 'a server without SASL');
 restart_with($node, $security->sasl_settings('digest-md5') . "zklock.hosts = '" . $open->hosts . q{'});
 refuses($node, qr/does not offer SASL with DIGEST-MD5/, 'the same with DIGEST-MD5');
+$open->stop;
+my $digest = secure_ensemble(name => 'digest', sasl => 'digest-md5');
+restart_with($node, "zklock.hosts = '" . $digest->hosts . q{'});
+refuses($node, qr/the server does not offer SASL with Kerberos/, 'a server with DIGEST-MD5');
 
 restart_with($node, "zklock.hosts = 'etcd://127.0.0.1:$port'");
 like(session_field($node, 'trouble'), qr/zklock\.sasl = 'gssapi' .* is invalid with etcd.*grants no locks/, 'SASL with etcd is a configuration error');
