@@ -70,7 +70,7 @@ SKIP:
 	my $node = zk_server('filling', $etcd);
 	my $trouble = sub { return sql($node, q{SELECT coalesce(trouble, '') FROM zk_session}) };
 	ok(defined poll_until(sub { sql($node, 'SELECT coordinator_version FROM zk_session') eq EtcdCluster::version() }), 'zk_session says which version of etcd it is');
-	debug_worker($node, 'set variable zkl_worker.coordinator->quota = 80000000') unless $says;
+	debug_worker($node, 'set variable zkl_worker.coordinator->conn.status.quota = 80000000') unless $says;
 	is($trouble->(), '', 'a small database is no trouble');
 	# its file may grow by 16 MB at a time
 	$etcd->put('/x', 'x' x 1_000_000) until $etcd->status(1)->{dbSize} > 60_000_000;

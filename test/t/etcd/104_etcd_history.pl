@@ -29,7 +29,7 @@ sub pass_hours
 {
 	my ($hours) = @_;
 	my $us = $hours * 3600 * 1_000_000;
-	my $said = debug_worker($node, "set variable zkl_worker.coordinator->history_since -= $us", 'print zkl_worker.coordinator->history_revision');
+	my $said = debug_worker($node, "set variable zkl_worker.coordinator->conn.status.history_since -= $us", 'print zkl_worker.coordinator->conn.status.history_revision');
 	return $said =~ /^\$1 = (\d+)/m ? $1 : die $said;
 }
 
