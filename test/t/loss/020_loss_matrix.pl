@@ -90,8 +90,14 @@ fault('node deleted', 'event',
 		lose($zk, $_->{lock}) foreach values %{ $s->{run} };
 	});
 
+# The other client takes the session's connection first. A worker that reconnected before the session is
+# closed could get no answer, and would then wait for T/4 before it tried again.
 fault("$coordinator session closed by another client", 'event',
-	cause => sub { ok(expire_session($zk, 'a'), "there was such a $coordinator session") });
+	cause => sub {
+		$zk->proxy(1, 'refuse');
+		ok(expire_session($zk, 'a'), "there was such a $coordinator session");
+		$zk->proxy(1, 'accept');
+	});
 
 print_matrix();
 $node_a->stop;
