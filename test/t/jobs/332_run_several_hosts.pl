@@ -19,6 +19,10 @@ my $cut = zk_server('cut', $zk, conf => "zklock.session_timeout = 4s\nclient_min
 	# The name of a locale selects the language of messages, so any locale will do under a German name.
 	local $ENV{LOCPATH} = PostgreSQL::Test::Utils::tempdir;
 	symlink '/usr/lib/locale/C.utf8', "$ENV{LOCPATH}/de_DE.UTF-8" or die "symlink: $!";
+
+	# The temporary installation has no message catalogs. The link may exist already.
+	my ($installed, $temporary) = map { (run_command([ $_, '--localedir' ]))[0] } $ENV{PGCONFIG} || 'pg_config', 'pg_config';
+	symlink $installed, $temporary;
 	$cut->restart;
 }
 my $good = zk_server('good', $zk, hosts => $zk->direct_hosts(1), conf => $listen);
