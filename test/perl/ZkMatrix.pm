@@ -220,6 +220,7 @@ sub begin_states
 	$s->{gate} = ZkTest::Session->new($server);
 	$s->{gate}->query('BEGIN; UPDATE contended SET n = n + 1; SELECT gate_notify()');
 	my $barrier = "matrix/$what/barrier";
+	my $patience = "SET zklock.acquire_timeout = '${PostgreSQL::Test::Utils::timeout_default}s'";
 	$s->{barrier} = ZkTest::Session->new($s->{other});
 	like($s->{barrier}->query("SELECT zk_locks_acquire(ARRAY['$barrier/call', '$barrier/several'])"), qr/^\{\d+,\d+\}$/, "$what: the barrier");
 	$s->{far_gate} = ZkTest::Session->new($server, database => 'maintenance');
@@ -231,7 +232,7 @@ sub begin_states
 		my %about = %{ $states{$state} };
 		my $class = $about{extended} ? 'ZkExtendedSession' : 'ZkTest::Session';
 		my $holder = $class->new($server, name => $state, database => $about{database});
-		$holder->query('SET matrix.gate = ' . $s->{gate}->backend . "; SET matrix.barrier = '$barrier'");
+		$holder->query('SET matrix.gate = ' . $s->{gate}->backend . "; SET matrix.barrier = '$barrier'; $patience");
 		if ($state eq 'procedure')
 		{
 			$holder->send("CALL commit_in_a_loop('$lock', '$fault')");
@@ -253,6 +254,7 @@ sub begin_states
 	foreach my $state (@names)
 	{
 		my $waiter = $s->{run}{$state}{waiter} = ZkTest::Session->new($s->{other}, name => $state);
+		$waiter->query($patience);
 		$waiter->send("SELECT zk_lock_acquire('$s->{run}{$state}{lock}')");
 	}
 	foreach my $r (values %{ $s->{run} })
@@ -412,7 +414,7 @@ sub run_fault
 			$f{restored} = time;
 			$f{restore}->();
 			return 0;
-		}, 90);
+		});
 	foreach my $s (@servers)
 	{
 		if ($s->{expect} eq 'survive') { judge_survival(name_of($f{fault}, $s), $s); }
