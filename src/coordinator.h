@@ -83,6 +83,12 @@ typedef struct ZklCoordinator ZklCoordinator;
 #define ZKL_COMPANY_WITHIN	ZKL_MS(1)
 
 /*
+ * The deletion of a lock that was held for longer than this is not delayed. Its backend would save
+ * a small part of its time, and another server is more likely to wait.
+ */
+#define ZKL_SHORT_HOLD		ZKL_MS(50)
+
+/*
  * Shared memory for an implementation's own use, see ZklTarget. The postmaster allots it
  * before any implementation is loaded, so its size for each slot is fixed here, and for how
  * many slots there is room at least.

@@ -146,6 +146,7 @@ leave(Etcd *etcd, int i)
 {
 	Slot	   *slot = &etcd->slots[i];
 	int			next = slot->place != -1 ? etcd->places[slot->place].behind : -1;
+	ZklTime		now = zkl_now();
 
 	zkl_etcd_queue_leave(&slot->queue);
 	while (next != -1 && !zkl_etcd_queue_succeed(&etcd->slots[next].queue, &slot->queue))
@@ -157,9 +158,10 @@ leave(Etcd *etcd, int i)
 		etcd_tell(etcd, next);
 	}
 	/* who waits on another server waits for the successor, if there is one */
-	if (slot->want.mode != ZKL_MODE_PERMIT && (next != -1 || !slot->waited) &&
+	if (slot->want.mode != ZKL_MODE_PERMIT &&
+		(next != -1 || (!slot->waited && now - slot->since <= ZKL_SHORT_HOLD)) &&
 		(slot->place == -1 || etcd->places[slot->place].behind == -1))
-		slot->delete_at = zkl_now() + ZKL_COMPANY_WITHIN;
+		slot->delete_at = now + ZKL_COMPANY_WITHIN;
 	etcd_tell(etcd, i);
 }
 

@@ -187,6 +187,7 @@ zk_let_go(Zk *zk, int i)
 {
 	Slot	   *slot = &zk->slots[i];
 	bool		held = slot->queue.state == ZKL_QUEUE_GRANTED;
+	ZklTime		now = zkl_now();
 
 	/* of one that is free by now the worker may not have taken all events yet */
 	slot->silent = true;
@@ -197,8 +198,8 @@ zk_let_go(Zk *zk, int i)
 	zkl_queue_abandon(&slot->queue);
 	/* the next one in the queue, if it is one of our slots, has it now */
 	if (held && !tell_behind(zk, i, slot->queue.node, false) && !slot->waited &&
-		slot->want.mode != ZKL_MODE_PERMIT)
-		slot->delete_at = zkl_now() + ZKL_COMPANY_WITHIN;
+		slot->want.mode != ZKL_MODE_PERMIT && now - slot->granted_at <= ZKL_SHORT_HOLD)
+		slot->delete_at = now + ZKL_COMPANY_WITHIN;
 	zk_tell(zk, i);
 }
 

@@ -605,6 +605,8 @@ begin_with_deletion_held_back(void)
 	begin();
 	want(0, "a");
 	grant(0);
+	/* a short hold, however slow this test is */
+	zk->slots[0].granted_at += ZKL_MS(600000);
 	zkl_zookeeper.let_go(zk, 0);
 	if (zk->slots[0].delete_at != 0)
 		zk->slots[0].delete_at += ZKL_MS(600000);
@@ -632,6 +634,14 @@ test_deletion_without_company(void)
 	zk->slots[0].waited = true;
 	zkl_zookeeper.let_go(zk, 0);
 	CHECK_INT(zk->slots[0].delete_at, 0, "that of a lock which others want does not wait");
+	end();
+
+	begin();
+	want(0, "a");
+	grant(0);
+	zk->slots[0].granted_at -= 2 * ZKL_SHORT_HOLD;
+	zkl_zookeeper.let_go(zk, 0);
+	CHECK_INT(zk->slots[0].delete_at, 0, "the deletion after a long hold is not delayed");
 	end();
 }
 
