@@ -26,7 +26,9 @@ sub time_handovers
 	my ($for, @servers) = @_;
 	my ($holder, $waiter) = map { $_->session } @servers;
 	my ($acquire, $release) = map { "SELECT zk_lock_$_('network/handover')" } qw(acquire release);
+	# As in the peers, the holder acquires a free lock, so it does not know of the waiter.
 	my $handover = sub {
+		$holder->query($acquire);
 		$waiter->send($acquire);
 		sleep SETTLE;
 		my $start = time;
@@ -34,14 +36,14 @@ sub time_handovers
 		$waiter->answer;
 		my $took = 1e6 * (time - $start);
 		$holder->answer;
-		($holder, $waiter) = ($waiter, $holder);
+		$waiter->query($release);
+		# A release does not wait for the coordinator.
+		sleep SETTLE / 10;
 		return $took;
 	};
-	$holder->query($acquire);
 	$handover->();
 	my ($until, @took) = (time + $for);
 	push @took, $handover->() while time < $until || !@took;
-	$holder->query($release);
 	$_->close foreach $holder, $waiter;
 	return { median => median(@took) };
 }
