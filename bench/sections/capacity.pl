@@ -36,14 +36,14 @@ sub section_capacity
 	measure_breaking($_) foreach @coordinators;
 	my $row = sub { my ($what, $field) = @_; return "| $what | " . join(' | ', map { $rows{$_}{$field} // '' } @products) . ' |'; };
 	write_capacity(\@products,
-		$row->('**A server** that only maintains its session', 'server'),
+		$row->('**An idle server**: CPU time of the leader per second', 'server'),
 		$row->('estimate: one processor of the leader supports', 'servers'),
 		(map {
 			my ($load, $what) = @$_;
 			($row->("**Cycles**, $what", "$load rate"),
-				$row->('cost of one cycle to the leader', "$load cycle"),
+				$row->('CPU time of the leader per cycle', "$load cycle"),
 				$row->('estimate: one processor of the leader supports', "$load cycles"),
-				$row->('revisions and database growth per cycle', "$load history"),
+				$row->('database growth per cycle', "$load history"),
 				$row->('estimate: 2 GB with a retention of one hour supports', "$load compacted"))
 		} [ batched => sprintf '%d connections on each of %d servers', CLIENTS, LOADED ],
 			[ single => sprintf 'one connection on each of %d servers, with pauses', SERVERS ],
@@ -52,7 +52,7 @@ sub section_capacity
 		$row->('**A held lock**: heap of the node, without garbage', 'memory'),
 		$row->('estimate: 1 GB holds', 'held'),
 		$row->(sprintf('**A new waiter** behind %s others: time to find its queue position', number(QUEUE)), 'place'),
-		$row->(sprintf('**Time to failure**: one node with %d MB of heap, or of quota; cycles with new names', SMALL), 'broke'),
+		$row->(sprintf('**Cycles with new names until failure** of one node with %d MB of heap or quota', SMALL), 'broke'),
 		$row->('symptom', 'error'),
 		$row->('state of a lock held throughout, one session timeout later', 'kept'),
 		$row->('estimate: 1 GB is exhausted by', 'lasts'));
@@ -109,23 +109,22 @@ sub measure_cycles
 	my $history = sub {
 		# bbolt writes every 100 ms
 		sleep 0.5;
-		return ($coordinator->revision, $coordinator->status(1)->{dbSizeInUse} // 0);
+		return $coordinator->status(1)->{dbSizeInUse} // 0;
 	};
 
 	progress("cycles: $load");
 	$run->($seconds);
-	my @before = $has_history ? $history->() : ();
+	my $before = $has_history ? $history->() : 0;
 	my $rate;
 	my $cpu = busiest($coordinator, sub { $rate = $run->(2 * $seconds) });
 	my $cycles = $rate * 2 * $seconds;
 	$r->{"$load rate"} = per_second($rate);
-	$r->{"$load cycle"} = us(1e6 * $cpu / $cycles) . ' of CPU time';
+	$r->{"$load cycle"} = us(1e6 * $cpu / $cycles);
 	$r->{"$load cycles"} = thousands($cycles / $cpu) . '/s';
 	return unless $has_history;
 
-	my @after = $history->();
-	my ($revisions, $bytes) = map { ($after[$_] - $before[$_]) / $cycles } 0, 1;
-	$r->{"$load history"} = sprintf '%.1f, %d bytes', $revisions, $bytes;
+	my $bytes = ($history->() - $before) / $cycles;
+	$r->{"$load history"} = sprintf '%d bytes', $bytes;
 	# Once in an hour etcd drops what is older than an hour: just before that it has the history of two.
 	$r->{"$load compacted"} = thousands(2**31 / (2 * 3600) / max($bytes, 1)) . '/s';
 	return;
@@ -165,7 +164,7 @@ sub measure_capacity
 	sleep 3;
 	my $each = (busiest($coordinator, sub { sleep $pause }) - $alone) / $pause / SERVERS;
 	# less than nothing is noise
-	$r->{server} = us(1e6 * max($each, 1e-5)) . ' of CPU time a second';
+	$r->{server} = us(1e6 * max($each, 1e-5));
 	$r->{servers} = thousands(1 / max($each, 1e-5)) . ' servers';
 
 	measure_cycles($coordinator, 'batched', CLIENTS, cycle(q{'c' || :server || '/l' || :client_id}), @servers[ 0 .. LOADED - 1 ]);
@@ -228,11 +227,11 @@ sub measure_breaking
 	}
 	my $broke = $error || time <= $start + PATIENCE;
 	$full //= $done;
-	$r->{broke} = ($broke ? 'after ' : 'not within ') . number($full);
+	$r->{broke} = ($broke ? '' : 'more than ') . number($full);
 	if ($broke)
 	{
-		$r->{error} = $error ? $error =~ s/"new\/\d+"/"…"/r : sprintf 'cycles fall from %s to %s', map { per_second($_) } max(@rates), $rates[-1];
-		$r->{lasts} = thousands($full * 1024 / SMALL) . ' of them';
+		$r->{error} = $error ? $error =~ s/"new\/\d+"/"…"/r : sprintf 'throughput falls by %d %%', 100 * (1 - $rates[-1] / max(@rates));
+		$r->{lasts} = thousands($full * 1024 / SMALL) . ' cycles';
 		sleep $server->query(q{SELECT setting::int / 1000 FROM pg_settings WHERE name = 'zklock.session_timeout'});
 		$r->{kept} = $server->query(q{SELECT state FROM zk_locks WHERE name = 'kept'});
 	}
@@ -276,7 +275,7 @@ END
 		etcd => <<'END',
 **On etcd**, the first limit is the database size. History grows with each cycle until it is compacted. At 2 GB, or
 `--quota-backend-bytes`, etcd raises an alarm and no new lock can be acquired. The alarm can come late
-([etcd.md](etcd.md)); the time to failure ends when etcd refuses a lease. With a retention of one hour,
+([etcd.md](etcd.md)); the table counts cycles until etcd refuses a lease. With a retention of one hour,
 the database holds up to two hours of history. A sustained rate above that in the table needs a shorter retention or a larger
 quota, and longer names need more space. The next limit is the disk. A lock's queue is limited to about 100,000 contenders,
 because zklock rejects responses above 64 MB.
