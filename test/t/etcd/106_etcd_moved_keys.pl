@@ -1,5 +1,6 @@
 # At each change of leader all keys of a server move to another lease. With 8,000 of them, and T = 10 s, the old
 # lease does not run out meanwhile. When the leader changes again in the middle of it, it may; no lock is lost.
+# The move has to end within T, so this file runs alone.
 
 use strict;
 use warnings;
