@@ -196,9 +196,8 @@ sub write_pages
 
 	write_page('performance.md',
 		"# Performance\n\n",
-		wrapped('Latency and throughput of zklock, compared with other clients. A ratio is the figure of zklock divided by the other: '
-			. 'below 1 favors zklock for times, and above 1 for rates (/s). "As fast" marks the inverse ratio of two times. The range in '
-			. 'parentheses is the confidence interval of the ratio. If it includes 1, the comparison is inconclusive. Each column is a '
+		wrapped('A ratio is the figure of zklock divided by that of the other client; "as fast" marks the inverse. The range in '
+			. 'parentheses is its confidence interval. If that includes 1, the comparison is inconclusive. Each column is a '
 			. 'separate median, so the ratio can differ from the quotient of the two figures.'),
 		"\n",
 		(map { ("## $_\n\n", table($header{$_}, @{ $told{$_} }), "\n", $explained{$_} ? (wrapped($explained{$_}), "\n") : ()) } @headings),

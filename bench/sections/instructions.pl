@@ -26,10 +26,9 @@ sub section_instructions
 	my ($postgres) = BenchServer::output('postgres', '--version') =~ /\) (\S+)/;
 	my ($compiler) = BenchServer::output('gcc', '-dumpfullversion');
 	explain($heading,
-		'Counted by `bench/run --only instructions` with `valgrind --tool=callgrind` in single-user mode, with and without zklock in '
+		'Counted with `valgrind --tool=callgrind` in single-user mode, with and without zklock in '
 		  . '`shared_preload_libraries`. Each figure is the mean of ' . number(STATEMENTS) . ' statements, each in its own transaction, '
-		  . "on PostgreSQL $postgres with gcc $compiler on " . (POSIX::uname())[4] . '. The periodic flush of statistics is left out, so the load of the '
-		  . 'machine does not affect the counts.');
+		  . "on PostgreSQL $postgres with gcc $compiler on " . (POSIX::uname())[4] . '. The periodic flush of statistics is left out.');
 	return;
 }
 
