@@ -33,9 +33,8 @@ BEGIN { open $progress, '>&', \*STDERR or die "stderr: $!"; $progress->autoflush
 use Getopt::Long;
 use IO::Select;
 use JSON::PP ();
-use List::Util qw(max min);
+use List::Util qw(max min uniq);
 use POSIX qw(WNOHANG);
-use Text::Wrap ();
 use Time::HiRes qw(time sleep);
 use PostgreSQL::Test::Utils;
 use ZkPeers;
@@ -43,77 +42,91 @@ use ZkTest;
 
 my $started = time;
 
-# Each fault: what it is called, which node the holders talk to, whether they can reach
+# Each fault: its row in the table, which node the holders talk to, whether they can reach
 # another one, what happens, whether it costs the lock, and how it is undone.
 my @faults = (
 	'follower-cut' => {
-		text => 'follower partitioned from the leader and the third node; the link to the client works; no other node reachable',
+		# follower partitioned from the leader and the third node; the link to the client works; no other node reachable
+		row => 'follower partitioned',
 		role => 'follower', alone => 1,
 		cause => sub { zk()->isolate($_[0]{node}) },
 		cure => sub { zk()->rejoin($_[0]{node}) },
 	},
 	'leader-cut' => {
-		text => 'the same, and the node is the leader; the connections of the followers stay open',
+		# the same, and the node is the leader; the connections of the followers stay open
+		row => 'leader partitioned',
 		role => 'leader', alone => 1,
 		cause => sub { zk()->isolate($_[0]{node}) },
 		cure => sub { zk()->rejoin($_[0]{node}) },
 	},
 	'leader-cut-told' => {
-		text => 'the same, and the connections of the followers are reset at once',
+		# the same, and the connections of the followers are reset at once
+		row => 'leader partitioned',
 		role => 'leader', alone => 1,
 		cause => sub { zk()->isolate($_[0]{node}, hang_up => 1) },
 		cure => sub { zk()->rejoin($_[0]{node}) },
 	},
 	'leader-out-of-reach' => {
-		text => 'follower partitioned from the leader only; the third node reaches both; the link to the client works; no other node reachable',
+		# follower partitioned from the leader only; the third node reaches both; the link to the client works; no other node reachable
+		row => 'follower partitioned',
 		role => 'follower', alone => 1, kept => 1, coordinator => 'etcd',
 		cause => sub { zk()->part($_[0]{node}, $_[0]{leader}) },
 		cure => sub { zk()->rejoin($_[0]{node}) },
 	},
 	'black-hole' => {
-		text => 'all links of the client drop every packet',
+		# all links of the client drop every packet
+		row => 'holder partitioned',
 		role => 'follower',
 		cause => sub { zk()->proxy(undef, 'freeze') },
 		cure => sub { zk()->proxy(undef, 'pass') },
 	},
 	'node-killed' => {
-		text => 'the node of the client is killed, the others are reachable',
+		# the node of the client is killed, the others are reachable
+		row => 'node killed',
 		role => 'follower', kept => 1,
 		cause => sub { zk()->kill_node($_[0]{node}) },
 		cure => sub { zk()->start_node($_[0]{node}) },
 	},
 	'leader-killed' => {
-		text => 'the same, and the node was the leader',
+		# the same, and the node was the leader
+		row => 'node killed',
 		role => 'leader', kept => 1, coordinator => 'etcd',
 		cause => sub { zk()->kill_node($_[0]{node}) },
 		cure => sub { zk()->start_node($_[0]{node}) },
 	},
 	'leader-paused-3' => {
-		text => 'the leader pauses for 3 s; the client talks to a follower',
+		# the leader pauses for 3 s; the client talks to a follower
+		row => 'leader paused',
 		role => 'follower', kept => 1, pause => 3,
 	},
 	'leader-paused-6' => {
-		text => 'the leader pauses for 6 s; the client talks to a follower',
+		# the leader pauses for 6 s; the client talks to a follower
+		row => 'leader paused',
 		role => 'follower', kept => 1, pause => 6, coordinator => 'zookeeper',
 	},
 	'leader-paused-long' => {
-		text => 'the leader pauses for T + 3 s; the client talks to a follower',
+		# the leader pauses for T + 3 s; the client talks to a follower
+		row => 'leader paused',
 		role => 'follower', kept => 1, pause => 3, and_timeout => 1, coordinator => 'etcd',
 	},
 	'client-leader-paused' => {
-		text => 'the same, and the client talks to that leader; no other node reachable',
+		# the same, and the client talks to that leader; no other node reachable
+		row => 'only reachable node stalled',
 		role => 'leader', alone => 1, kept => 1, pause => 3, and_timeout => 1, coordinator => 'etcd',
 	},
 	'leader-disk-frozen' => {
-		text => 'the disk of the leader stalls for T + 3 s, while others write; the client talks to a follower',
+		# the disk of the leader stalls for T + 3 s, while others write; the client talks to a follower
+		row => 'leader disk stalled',
 		role => 'follower', kept => 1, pause => 3, and_timeout => 1, disk => 1, coordinator => 'etcd',
 	},
 	'client-leader-disk-frozen' => {
-		text => 'the same, and the client talks to that leader; no other node reachable',
+		# the same, and the client talks to that leader; no other node reachable
+		row => 'only reachable node stalled',
 		role => 'leader', alone => 1, kept => 1, pause => 3, and_timeout => 1, disk => 1, coordinator => 'etcd',
 	},
 	'client-stopped' => {
-		text => 'the holder is stopped until the other has the lock, and resumed (zklock: all processes of the PostgreSQL server); counted from when it runs again',
+		# the holder is stopped until the other has the lock, and resumed (zklock: all processes of the PostgreSQL server); counted from when it runs again
+		row => 'holder stopped',
 		role => 'follower', stops_client => 1,
 	},
 );
@@ -125,13 +138,11 @@ my @foreign = on_etcd() ? ('Go', 'etcdctl') : ('Curator', 'kazoo');
 # ---------------------------------------------------------------------
 # Arguments
 
-my $command = join ' ', 'test/long/overlap', on_etcd() ? '--coordinator etcd' : (), @ARGV;
 my (@trials, @timeouts, @only);
 my $jobs = 1;
-my $tables = 0;
-GetOptions('trials=s' => \@trials, 'timeout=i' => \@timeouts, 'fault=s' => \@only, 'jobs=i' => \$jobs, tables => \$tables)
+GetOptions('trials=s' => \@trials, 'timeout=i' => \@timeouts, 'fault=s' => \@only, 'jobs=i' => \$jobs)
   or die_now('see test/long/overlap --help');
-@timeouts = (4) unless @timeouts;
+@timeouts = (10) unless @timeouts;
 my %trials = map { ($_ => 5) } @order;
 foreach my $t (@trials)
 {
@@ -589,7 +600,9 @@ sub trial
 		if ($pair->{kind} eq 'zklock')
 		{
 			$r{wrong} = $r{moved} ? $pair->{wrong} : 0;
-			$r{late} = $r{wrong} || ($r{work} // -1) > 0 || (!$resumed && ($r{careful} // -1) > 0) ? 1 : 0;
+			# A holder that never detected the loss is late too.
+			my @late = grep { exists $r{$_} && (!defined $r{$_} || $r{$_} > 0 && !($resumed && $_ eq 'careful')) } qw(careful work);
+			$r{late} = $r{wrong} || @late ? 1 : 0;
 		}
 		$result{ $pair->{kind} } = \%r;
 	}
@@ -601,16 +614,13 @@ sub trial
 
 sub signed { my ($x) = @_; return sprintf '%s%.2f', $x < 0 ? "\x{2212}" : '+', abs $x; }
 
-sub spread
+# The largest overlap in these results of one client. Only trials in which the lock moved have one.
+sub largest
 {
-	my (@values) = @_;
-	my @known = sort { $a <=> $b } grep { defined } @values;
-	return 'never' if @values && !@known;
-	return '' unless @known;
-	my $text = @known == 1 ? signed($known[0])
-	  : sprintf '%s to %s, median %s', signed($known[0]), signed($known[-1]), signed($known[ $#known / 2 ]);
-	my $never = @values - @known;
-	return $never ? "$text; $never never" : $text;
+	my (@results) = @_;
+	my @overlaps = map { $_->{careful} } grep { $_->{moved} } @results;
+	return "\x{2013}" unless @overlaps;
+	return (grep { !defined } @overlaps) ? 'undetected' : signed(max(@overlaps));
 }
 
 sub version_of
@@ -634,89 +644,39 @@ sub versions
 	  version_of('python3-kazoo'), $python, version_of('zookeeper'), $system // 'Linux';
 }
 
-# What the page says of the others, and of what they were tried on.
-my $title = '## On ' . (on_etcd() ? 'etcd ' . EtcdCluster::version() : 'ZooKeeper');
-my $stage = on_etcd() ? 'Three members of etcd with its own timeouts' : 'Three ZooKeeper nodes (tickTime 2 s, syncLimit 5)';
-my $careful = on_etcd()
-  ? "For Go's\n  concurrency.Mutex, `Session.Done()` was closed; etcdctl lock ended"
-  : "For Curator\n  and kazoo, the connection state listener says SUSPENDED or LOST";
-my $believes = on_etcd()
-  ? "Go's Mutex\n  does not report a loss, so it is *never*"
-  : "For Curator\n  and kazoo, what the lock object says, `isAcquiredInThisProcess()` and `is_acquired`, polled every 20 ms;\n  *never* means that it still said so at the end";
-my $gave_up = on_etcd() ? 'its session was done' : 'the listener said SUSPENDED';
-
-# Paragraphs and items within 100 columns; tables and headings as they are.
-sub wrap
-{
-	my ($text) = @_;
-	local $Text::Wrap::columns = 101;
-	local $Text::Wrap::huge = 'overflow';
-	local $Text::Wrap::unexpand = 0;
-	return join "\n\n", map {
-		join "\n", map { /^[|#]/ ? $_ : Text::Wrap::wrap('', /^- / ? '  ' : '', s/\s*$//r =~ s/\n */ /gr) } split /\n(?=[-|#])/
-	} split /\n\n/, $text;
-}
-
 # "TIMEOUT FAULT" => [ { kind => ... }, ... ]
 my %results;
 my $broken = 0;
 
-sub block
+# The table for one session timeout. Similar faults share a row.
+sub table
 {
 	my ($timeout) = @_;
-	my (@rows, @leads);
-	my $moved_in = 0;
-	foreach my $name (grep { $results{"$timeout $_"} } @order)
+	my @rows;
+	foreach my $row (uniq map { $fault{$_}{row} } @order)
 	{
-		my @all = @{ $results{"$timeout $name"} };
-		my $first = 1;
+		my @all = map { @{ $results{"$timeout $_"} // [] } } grep { $fault{$_}{row} eq $row } @order;
+		next unless @all;
+		my @cells = ((on_etcd() ? 'etcd' : 'ZooKeeper') . ": $row", scalar @all, scalar grep { $_->{zklock}{gave_up} } @all);
 		foreach my $kind ('zklock', @foreign)
 		{
-			my @r = map { $_->{$kind} } @all;
-			my @moved = grep { $_->{moved} } @r;
-			push @rows, join ' | ', '| ' . ($first ? $fault{$name}{text} : ''), $kind,
-			  scalar(@moved) . ' of ' . @r,
-			  scalar(grep { $_->{gave_up} } @r) . ' of ' . @r,
-			  spread(map { $_->{careful} } grep { exists $_->{careful} } @r),
-			  spread(map { $_->{work} } grep { exists $_->{work} } @r) . ' |';
-			$first = 0;
-			push @leads, map { -max($_->{careful} // 99, $_->{work} // -99) } @moved
-			  if $kind eq 'zklock' && !$fault{$name}{stops_client} && ($fault{$name}{alone} || !$fault{$name}{kept});
+			push @cells, largest(map { $_->{$kind} } @all);
 		}
+		push @rows, '| ' . join(' | ', @cells) . " |\n";
 	}
-	return unless @rows;
-	return join "\n", "### T = $timeout s", '',
-	  '| fault | holder | the lock moved | the holder gave up | overlap, careful (s) | overlap, work (s) |',
-	  '|---|---|---|---|---|---|', @rows, '',
-	  @leads ? sprintf "In %d trials zklock's holder was running and partitioned; its smallest lead over the next holder was %.2f s.\n",
-		scalar @leads, min(@leads) : ();
+	return "T = $timeout s\n\n| fault | trials | cancelled | zklock | $foreign[0] | $foreign[1] |\n|---|--:|--:|--:|--:|--:|\n" . join '', @rows;
 }
 
 my $versions = versions();
-my $explanation = <<"END";
-$stage on one machine. In each trial, one holder of each kind
-connects to the same node and meets the same fault. A second client of the same kind waits for the lock at the
-other nodes. The overlap is the time in seconds for which the old holder could still work after the new one had
-the lock. It is negative if the old holder detected the loss first.
-
-- *Careful*: for zklock, a transaction that holds the lock and has written a row is cancelled with ZK001. $careful, which a careful application checks.
-- *Work*: for zklock, the last commit of a loop that commits every 20 ms under a backend-level lock. $believes.
-- *The holder gave up*: the transaction was cancelled, or $gave_up. If the lock did not move,
-  or only zklock's did, this was a false alarm: a cancelled transaction of zklock releases its lock.
-- For a stopped process, the time counts from when it resumes. zklock then cancels the transaction within
-  milliseconds. It cannot commit in that time, because COMMIT checks the clock.
-END
 
 sub write_page
 {
 	my $late = grep { $_->{zklock}{late} } map { @$_ } values %results;
 	my $done = 0;
 	$done += @$_ foreach values %results;
-	my $page = join "\n\n", wrap("$title\n\nMade by `$command`."), $tables ? () : wrap($explanation),
-	  wrap($versions), wrap(join "\n", map { block($_) } @timeouts);
-	$page .= sprintf "\n\nIn %s did zklock's holder commit after the next holder had the lock, or detect the loss late while running.\n",
-	  $late ? "$late trials" : 'no trial';
-	$page .= sprintf "%d of %d trials were played.\n", $done, scalar @tasks if $done < @tasks;
+	my $page = join "\n", "$versions\n", (map { table($_) } @timeouts),
+	  sprintf "Completed trials: %d of %d. Trials in which zklock detected the loss late or committed after it: %d.\n",
+	  $done, scalar @tasks, $late;
 	open my $fh, '>:encoding(UTF-8)', "$work/page.new" or die "page.new: $!";
 	print $fh $page;
 	close $fh or die "page.new: $!";
@@ -734,7 +694,7 @@ sub text_of
 		my $r = $result->{$_};
 		"$_ " . ($r->{moved} ? sprintf 'moved after %.2f, overlap %s, %s', $r->{moved_after},
 			map { !exists $r->{$_} ? 'kept' : defined $r->{$_} ? signed($r->{$_}) : 'never' } qw(careful work)
-		  : $r->{gave_up} ? 'gave up, kept' : 'kept')
+		  : $r->{gave_up} ? 'reported a loss, not moved' : 'kept')
 	} sort keys %$result;
 }
 
@@ -792,6 +752,8 @@ while (%stage || @again)
 		while ($buffer =~ s/^(.*)\n//)
 		{
 			my $said = $json->decode($1);
+			# Standard output is the log file.
+			print $json->encode({ %$said, %{ $tasks[ $said->{task} ] } }), "\n";
 			my $task = $tasks[ $said->{task} ];
 			my $what = sprintf 'T = %d s, %s %d/%d, %.0f s', @$task{qw(timeout fault number)}, $trials{ $task->{fault} }, $said->{took};
 			report('%s: %s', $what, $said->{result} ? text_of($said->{result}) : "broke off: $said->{why}");
