@@ -224,7 +224,7 @@ list_named(NamedText *texts, int n)
 	qsort(texts, n, sizeof(NamedText), compare_addresses);
 	for (int i = 0; i < n; i++)
 		if (i == 0 || strcmp(texts[i - 1], texts[i]) != 0)
-			end += sprintf(end, "%s%s", i > 0 ? "," : "", texts[i]);
+			end = stpcpy(stpcpy(end, i > 0 ? "," : ""), texts[i]);
 	return list;
 }
 
