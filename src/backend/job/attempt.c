@@ -99,11 +99,11 @@ make_plan(ZklAttempt *attempt, TimestampTz skipped_to)
 									  attempt->planned_at, attempt->horizon);
 }
 
-/* Returns true if the plan has a tick to run. Otherwise it sets the outcome. */
-static bool
-accept_plan(ZklAttempt *attempt)
+/* If the job record was read, it must be written first, so that zk_jobs shows this failure. */
+static void
+refuse_off_schedule(const ZklAttempt *attempt)
 {
-	if (attempt->plan.verdict == ZKL_VERDICT_OFF_SCHEDULE)
+	if (attempt->plan.verdict == ZKL_VERDICT_OFF_SCHEDULE && !attempt->store.record.paused)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("the last tick of job \"%s\" is not in this schedule", attempt->name),
@@ -112,6 +112,12 @@ accept_plan(ZklAttempt *attempt)
 						 "If the record was reset to another time, or the time zone data has changed, set it to a tick of the schedule with %s.",
 						 attempt->uses_stored ? "with zk_job_schedule" : "on all servers",
 						 OidIsValid(attempt->target) ? "zk_fence_once_reset in the target" : "zk_tick_reset")));
+}
+
+/* Returns true if the plan has a tick to run. Otherwise it sets the outcome. */
+static bool
+accept_plan(ZklAttempt *attempt)
+{
 	attempt->outcome = attempt->plan.verdict == ZKL_VERDICT_TOO_LATE ? "too late" : "not due";
 	return attempt->plan.verdict == ZKL_VERDICT_RUN;
 }
@@ -251,7 +257,10 @@ zkl_attempt_find_tick(ZklAttempt *attempt)
 		read_progress(attempt, true);
 		make_plan(attempt, attempt->uses_stored ? store->record.skipped_to : DT_NOBEGIN);
 		if ((!attempt->uses_stored || attempt->plan.verdict == ZKL_VERDICT_NOT_DUE) && !accept_plan(attempt))
+		{
+			refuse_off_schedule(attempt);
 			return false;
+		}
 		end_remote_snapshot(attempt);
 	}
 
@@ -261,14 +270,13 @@ zkl_attempt_find_tick(ZklAttempt *attempt)
 	if (attempt->uses_stored && !zkl_record_is_scheduled(&store->record))
 		zkl_store_read(store);
 	found = may_try_lock(attempt, true);
-	if (!zkl_store_is_changed(store))
-		return found;
-	do
+	for (bool current = !zkl_store_is_changed(store); !current; current = zkl_store_write(store))
 	{
 		end_remote_snapshot(attempt);
 		zkl_store_read(store);
 		found = may_try_lock(attempt, false);
-	} while (!zkl_store_write(store));
+	}
+	refuse_off_schedule(attempt);
 	return found;
 }
 
@@ -359,6 +367,7 @@ zkl_attempt_start(ZklAttempt *attempt)
 		}
 	} while (!zkl_store_write(store));
 
+	refuse_off_schedule(attempt);
 	if (attempt->started)
 		zkl_history_start(store->name, attempt->token, attempt->plan.tick, attempt->caller);
 	return attempt->started;

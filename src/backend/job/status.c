@@ -106,6 +106,13 @@ zkl_status_next_tick(const ZklRecord *record, const ZklCalendar *calendar, int64
 	return zkl_calendar_next_open(calendar, position, now);
 }
 
+bool
+zkl_status_is_off_schedule(const ZklRecord *record, const ZklCalendar *calendar)
+{
+	return record->last_tick > record->skipped_to && record->last_tick >= zkl_calendar_next(calendar, ZKL_CALENDAR_NONE) &&
+		!zkl_calendar_has_tick(calendar, record->last_tick);
+}
+
 const char *
 zkl_status_state(const ZklRecord *record, const ZklCalendar *calendar, int64_t now)
 {
@@ -113,7 +120,7 @@ zkl_status_state(const ZklRecord *record, const ZklCalendar *calendar, int64_t n
 
 	if (record->paused)
 		return "paused";
-	if (record->failures > 0)
+	if (record->failures > 0 || zkl_status_is_off_schedule(record, calendar))
 		return "failing";
 	waiting = zkl_calendar_next(calendar, zkl_status_position(record));
 	if (record->unreported && waiting == record->tick)

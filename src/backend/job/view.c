@@ -96,6 +96,11 @@ put_job(FunctionCallInfo fcinfo, ZklStore *store)
 	{
 		state = zkl_status_state(record, &calendar, now);
 		next_tick = zkl_status_next_tick(record, &calendar, now);
+		if (zkl_status_is_off_schedule(record, &calendar))
+		{
+			strlcpy(record->error, "the last tick is not in the schedule; reset it to a tick, or skip it", sizeof(record->error));
+			record->error_at = DT_NOBEGIN;
+		}
 	}
 
 	zkl_row_put_lock_name(&row, store->name);

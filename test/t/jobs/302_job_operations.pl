@@ -116,6 +116,25 @@ is($s->query(q{SELECT zk_job_unschedule('fails'), zk_job_unschedule('fails'), zk
 is(job($node_b, 'fails', 'name'), '', 'and removes the row');
 $s->query("SELECT zk_job_schedule('fails', '7 minutes', first_at => '$t0')");
 like($s->query(run_due('fails', 'SELECT')), qr/ERROR:  55000: the last tick .* is not in this schedule/, 'a recorded tick outside the schedule is refused');
+like(job($node_b, 'fails', 'state, last_error'), qr/^failing\|the last tick is not in the schedule/, 'and shown');
+$s->query(q{SELECT zk_job_skip('fails', now())});
+is(job($node_b, 'fails', 'state, last_error'), 'idle|', 'a skip ends that');
+
+# A reset to a time that is no tick
+foreach my $mode ('retry', 'no retry', 'target')
+{
+	my $name = "reset $mode";
+	my $call = run_due($name, 'SELECT', $mode eq 'target' ? $target : ());
+	my $reset = sub { return $mode eq 'target' ? sql($ledger, "SELECT zk_fence_once_reset('$name', $_[0])") : $s->query("SELECT zk_tick_reset('$name', $_[0])") };
+	$s->query(schedule_hourly($name, "mode => '$mode'", $catch_up));
+	$s->query($call);
+	$reset->("timestamptz '$t1' + '1 minute'");
+	like($s->query($call), qr/ERROR:  55000: the last tick .* is not in this schedule/, "$mode: a call after a wrong reset fails");
+	like(job($node_b, $name, 'state, last_error'), qr/^failing\|the last tick is not in the schedule/, "$mode: the job is failing");
+	$reset->("'$t1'");
+	is($s->query($call), "done|$t2", "$mode: it runs after a correct reset");
+	is(job($node_b, $name, 'state, last_error'), 'idle|', "$mode: and is healthy");
+}
 
 # zk_job_run
 is($s->query(call_job('old', 'SELECT')), "done|$t2", 'zk_job_run needs no schedule');
