@@ -184,8 +184,8 @@ note_scan(PlanState *state, void *context)
 }
 
 /* A plan may name foreign tables that are not begun: what is known to have no rows, say. */
-static pg_noinline void
-note_begun_foreign_tables(const QueryDesc *query)
+void
+zkl_written_note_begun(const QueryDesc *query)
 {
 	ListCell   *lc;
 
@@ -199,89 +199,83 @@ note_begun_foreign_tables(const QueryDesc *query)
 	(void) note_scan(query->planstate, NULL);
 }
 
-void
-zkl_written_note_begun(const QueryDesc *query)
+static bool has_custom_scan(const PlannedStmt *stmt, const Plan *plan);
+
+static pg_noinline bool
+any_has_custom_scan(const PlannedStmt *stmt, const List *plans)
 {
 	ListCell   *lc;
 
-	foreach(lc, query->plannedstmt->rtable)
-	{
-		const RangeTblEntry *rte = lfirst_node(RangeTblEntry, lc);
-
-		if (rte->rtekind == RTE_RELATION && rte->relkind == RELKIND_FOREIGN_TABLE)
-		{
-			note_begun_foreign_tables(query);
-			return;
-		}
-	}
-}
-
-/* Does the plan have a custom scan, other than one of a table that the statement only reads? */
-static bool
-has_custom_scan(const PlannedStmt *stmt, const Plan *plan)
-{
-	List	   *children = NIL;
-	ListCell   *lc;
-
-	if (plan == NULL)
-		return false;
 	check_stack_depth();
-	if (IsA(plan, CustomScan))
-	{
-		Index		scanned = ((const Scan *) plan)->scanrelid;
-
-		if (scanned == 0 || rt_fetch(scanned, stmt->rtable)->rellockmode != AccessShareLock)
-			return true;
-	}
-	else if (IsA(plan, SubqueryScan))
-		return has_custom_scan(stmt, ((const SubqueryScan *) plan)->subplan);
-	else if (IsA(plan, Append))
-		children = ((const Append *) plan)->appendplans;
-	else if (IsA(plan, MergeAppend))
-		children = ((const MergeAppend *) plan)->mergeplans;
-	foreach(lc, children)
+	foreach(lc, plans)
 	{
 		if (has_custom_scan(stmt, lfirst(lc)))
 			return true;
 	}
-	return has_custom_scan(stmt, plan->lefttree) || has_custom_scan(stmt, plan->righttree);
+	return false;
+}
+
+/*
+ * Does the plan have a custom scan, other than one of a table that the statement only reads? Every
+ * write calls this, so a plan without branches needs no recursion.
+ */
+static bool
+has_custom_scan(const PlannedStmt *stmt, const Plan *plan)
+{
+	for (; plan != NULL; plan = IsA(plan, SubqueryScan) ? ((const SubqueryScan *) plan)->subplan : plan->lefttree)
+	{
+		if (IsA(plan, CustomScan))
+		{
+			Index		scanned = ((const Scan *) plan)->scanrelid;
+
+			if (scanned == 0 || rt_fetch(scanned, stmt->rtable)->rellockmode != AccessShareLock)
+				return true;
+		}
+		else if (IsA(plan, Append))
+			return any_has_custom_scan(stmt, ((const Append *) plan)->appendplans);
+		else if (IsA(plan, MergeAppend))
+			return any_has_custom_scan(stmt, ((const MergeAppend *) plan)->mergeplans);
+		if (plan->righttree != NULL)
+		{
+			check_stack_depth();
+			if (has_custom_scan(stmt, plan->righttree))
+				return true;
+		}
+	}
+	return false;
 }
 
 /*
  * The statement modifies or locks rows. A custom scan can do that on another server, as those of
- * Citus do. "far": the rows are modified, and the plan has no target on this server.
+ * Citus do. The write is far if rows are modified and the plan has no target on this server.
  */
-static pg_noinline void
-note_custom_scans(const PlannedStmt *stmt, bool far)
+static void
+note_custom_scans(const PlannedStmt *stmt, bool modifies)
 {
-	bool		found = has_custom_scan(stmt, stmt->planTree) ||
-		(stmt->commandType != CMD_SELECT && IsA(stmt->planTree, CustomScan));
-	ListCell   *lc;
+	int			at = -1;
 
-	foreach(lc, stmt->subplans)
+	if (has_custom_scan(stmt, stmt->planTree) || (stmt->commandType != CMD_SELECT && IsA(stmt->planTree, CustomScan)) ||
+		(stmt->subplans != NIL && any_has_custom_scan(stmt, stmt->subplans)))
 	{
-		found = found || has_custom_scan(stmt, lfirst(lc));
-	}
-	if (found)
+		bool		far = modifies && ZKL_NEXT_TARGET(stmt, at) <= 0;
+
 		zkl_written_elsewhere = Max(zkl_written_elsewhere, far ? ZKL_WRITTEN_FAR : ZKL_WRITTEN_HERE);
+	}
 }
 
 /*
  * Does the statement write to a foreign table? SELECT FOR UPDATE locks rows: here that takes a
  * transaction id, on another server it leaves no trace here.
  */
-void
-zkl_written_note_plan(const PlannedStmt *stmt)
+static pg_noinline void
+note_foreign_writes(const PlannedStmt *stmt)
 {
 	ListCell   *lc;
 	int			at = -1;
 	int			target;
-	bool		has_target = false;
-	LOCKMODE	strongest = zkl_writes(stmt) ? RowExclusiveLock : stmt->rowMarks != NIL ? RowShareLock : NoLock;
 
 	while ((target = ZKL_NEXT_TARGET(stmt, at)) > 0)
 	{
-		has_target = true;
 		if (rt_fetch(target, stmt->rtable)->relkind == RELKIND_FOREIGN_TABLE)
 			zkl_written_elsewhere = ZKL_WRITTEN_FAR;
 	}
@@ -293,6 +287,15 @@ zkl_written_note_plan(const PlannedStmt *stmt)
 			rt_fetch(mark->rti, stmt->rtable)->relkind == RELKIND_FOREIGN_TABLE)
 			zkl_written_elsewhere = ZKL_WRITTEN_HERE;
 	}
+}
+
+/* Returns whether the plan names a foreign table. Only then must zkl_written_note_begun() follow. */
+bool
+zkl_written_note_plan(const PlannedStmt *stmt)
+{
+	ListCell   *lc;
+	bool		foreign = false;
+	LOCKMODE	strongest = zkl_writes(stmt) ? RowExclusiveLock : stmt->rowMarks != NIL ? RowShareLock : NoLock;
 
 	/*
 	 * In a plan of Citus, only the lock modes show FOR UPDATE and a WITH that
@@ -300,10 +303,16 @@ zkl_written_note_plan(const PlannedStmt *stmt)
 	 */
 	foreach(lc, stmt->rtable)
 	{
-		strongest = Max(strongest, lfirst_node(RangeTblEntry, lc)->rellockmode);
+		const RangeTblEntry *rte = lfirst_node(RangeTblEntry, lc);
+
+		strongest = Max(strongest, rte->rellockmode);
+		foreign |= rte->relkind == RELKIND_FOREIGN_TABLE;
 	}
+	if (foreign)
+		note_foreign_writes(stmt);
 	if (strongest > AccessShareLock)
-		note_custom_scans(stmt, strongest > RowShareLock && !has_target);
+		note_custom_scans(stmt, strongest > RowShareLock);
+	return foreign;
 }
 
 /* Foreign partitions that rows were routed to: the plan does not name them. */

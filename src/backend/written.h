@@ -72,7 +72,7 @@ extern bool zkl_notify_is_pending(void);
  * or a COPY FROM or TRUNCATE is "done"; a function is to be called. They are called whether or not
  * a lock is held, since the transaction may acquire one later.
  */
-extern void zkl_written_note_plan(const PlannedStmt *stmt);
+extern bool zkl_written_note_plan(const PlannedStmt *stmt);
 extern void zkl_written_note_begun(const QueryDesc *query);
 extern void zkl_written_note_routing(const EState *estate);
 extern void zkl_written_note_utility(Node *stmt, bool done);

@@ -297,9 +297,8 @@ guard_ExecutorStart(QueryDesc *queryDesc, int eflags)
 {
 	MemoryContext context = CurrentMemoryContext;
 	bool		explain_only = (eflags & EXEC_FLAG_EXPLAIN_ONLY) != 0;
+	bool		foreign = !explain_only && zkl_written_note_plan(queryDesc->plannedstmt);
 
-	if (!explain_only)
-		zkl_written_note_plan(queryDesc->plannedstmt);
 	if (zkl_guard.nesting == 0)
 		zkl_guard.exempt = zkl_is_concerned() && query_is_exempt(queryDesc->plannedstmt);
 	if (zkl_is_concerned() && !explain_only && !(zkl_guard.nesting == 0 && zkl_guard.exempt))
@@ -311,7 +310,7 @@ guard_ExecutorStart(QueryDesc *queryDesc, int eflags)
 			prev_ExecutorStart(queryDesc, eflags);
 		else
 			standard_ExecutorStart(queryDesc, eflags);
-		if (!explain_only)
+		if (foreign)
 			zkl_written_note_begun(queryDesc);
 		/* a foreign data wrapper connects here */
 		if (zkl_is_concerned())
