@@ -42,12 +42,12 @@ sub section_capacity
 			my ($load, $what) = @$_;
 			($row->("**Cycles**, $what", "$load rate"),
 				$row->('CPU time of the leader per cycle', "$load cycle"),
-				$row->('estimate: one processor of the leader supports', "$load cycles"),
-				$row->('database growth per cycle', "$load history"),
-				$row->('estimate: 2 GB with a retention of one hour supports', "$load compacted"))
+				$row->('estimate: one processor of the leader supports', "$load cycles"))
 		} [ batched => sprintf '%d connections on each of %d servers', CLIENTS, LOADED ],
 			[ single => sprintf 'one connection on each of %d servers, with pauses', SERVERS ],
 			[ new => 'the same, each with a new name' ]),
+		$row->('database growth per cycle', 'new history'),
+		$row->('estimate: 2 GB with a retention of one hour supports', 'new compacted'),
 		$row->('rate at which the ensemble removes their directories', 'removed'),
 		$row->('**A held lock**: heap of the node, without garbage', 'memory'),
 		$row->('estimate: 1 GB holds', 'held'),
@@ -100,7 +100,8 @@ sub measure_cycles
 {
 	my ($coordinator, $load, $clients, $script, @servers) = @_;
 	my $r = $rows{ $coordinator->product };
-	my $has_history = $coordinator->product eq 'etcd';
+	# New names need the most space.
+	my $has_history = $coordinator->product eq 'etcd' && $load eq 'new';
 	my $run = sub {
 		my ($for) = @_;
 		my @running = map { $_->pgbench_start(script => $script, define => { server => $_->port }, clients => $clients, seconds => $for, log => 0) } @servers;
