@@ -44,6 +44,7 @@ foreach my $changes (1, 2)
 	my $before = session_of($etcd, 'a');
 	my $offset = -s $node->logfile;
 	my $replaced = sql($node, 'SELECT lease_replacements FROM zk_session');
+	my $revision = $etcd->revision;
 	my $since = time;
 	$etcd->move_leader(($etcd->followers)[0]);
 	if ($changes == 2)
@@ -56,7 +57,8 @@ foreach my $changes (1, 2)
 	ok( defined poll_until(
 			sub {
 				my $lease = session_of($etcd, 'a');
-				return 0 if $lease eq $before;
+				# Listing the keys would slow the move, which takes one revision for each chunk.
+				return 0 if $lease eq $before || $etcd->revision < $revision + $locks / CHUNK;
 				$count = leases();
 				return ($count->{$lease} // 0) == $locks;
 			}),
