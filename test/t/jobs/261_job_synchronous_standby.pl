@@ -53,6 +53,9 @@ foreach my $level (qw(remote_write remote_apply on))
 {
 	like($session->query("SET synchronous_commit = $level; " . call_job($level, work($level))), qr/\Adone/, "a confirmed commit completes the tick: $level");
 }
+
+# The first use of a table reads catalogs. With data checksums, their hint bits cause WAL, and so a wait.
+$other->query('INSERT INTO scratch VALUES (0)');
 $standby->stop;
 
 like($other->query(call_job($_->[0], $_->[1])), qr/\Adone/, "a commit that does not wait needs no standby: $_->[1]")
