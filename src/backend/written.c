@@ -289,7 +289,6 @@ note_foreign_writes(const PlannedStmt *stmt)
 	}
 }
 
-/* Returns whether the plan names a foreign table. Only then must zkl_written_note_begun() follow. */
 bool
 zkl_written_note_plan(const PlannedStmt *stmt)
 {

@@ -70,7 +70,8 @@ extern bool zkl_notify_is_pending(void);
 /*
  * For statements.c: a statement is to begin; it has begun; it has run; a utility statement begins,
  * or a COPY FROM or TRUNCATE is "done"; a function is to be called. They are called whether or not
- * a lock is held, since the transaction may acquire one later.
+ * a lock is held, since the transaction may acquire one later. zkl_written_note_begun() is needed
+ * only if zkl_written_note_plan() returned true, which means that the plan names a foreign table.
  */
 extern bool zkl_written_note_plan(const PlannedStmt *stmt);
 extern void zkl_written_note_begun(const QueryDesc *query);

@@ -99,7 +99,10 @@ make_plan(ZklAttempt *attempt, TimestampTz skipped_to)
 									  attempt->planned_at, attempt->horizon);
 }
 
-/* If the job record was read, it must be written first, so that zk_jobs shows this failure. */
+/*
+ * Raises an error if the last tick is not in the schedule, unless the job is paused. A caller that
+ * has read the job record must write it first, so that zk_jobs shows this failure.
+ */
 static void
 refuse_off_schedule(const ZklAttempt *attempt)
 {
@@ -270,11 +273,14 @@ zkl_attempt_find_tick(ZklAttempt *attempt)
 	if (attempt->uses_stored && !zkl_record_is_scheduled(&store->record))
 		zkl_store_read(store);
 	found = may_try_lock(attempt, true);
-	for (bool current = !zkl_store_is_changed(store); !current; current = zkl_store_write(store))
+	if (zkl_store_is_changed(store))
 	{
-		end_remote_snapshot(attempt);
-		zkl_store_read(store);
-		found = may_try_lock(attempt, false);
+		do
+		{
+			end_remote_snapshot(attempt);
+			zkl_store_read(store);
+			found = may_try_lock(attempt, false);
+		} while (!zkl_store_write(store));
 	}
 	refuse_off_schedule(attempt);
 	return found;

@@ -109,8 +109,10 @@ zkl_status_next_tick(const ZklRecord *record, const ZklCalendar *calendar, int64
 bool
 zkl_status_is_off_schedule(const ZklRecord *record, const ZklCalendar *calendar)
 {
-	return record->last_tick > record->skipped_to && record->last_tick >= zkl_calendar_next(calendar, ZKL_CALENDAR_NONE) &&
-		!zkl_calendar_has_tick(calendar, record->last_tick);
+	ZklProgress progress = {.has_last = true, .last = record->last_tick, .has_skip = true, .skipped_to = record->skipped_to};
+
+	/* This verdict does not depend on the current time. */
+	return zkl_calendar_plan(calendar, &progress, false, ZKL_CALENDAR_NONE, ZKL_CALENDAR_NONE).verdict == ZKL_VERDICT_OFF_SCHEDULE;
 }
 
 const char *
