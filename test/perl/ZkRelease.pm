@@ -17,10 +17,11 @@ use File::Copy qw(copy);
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 
-# The released commits, oldest first, and their install scripts.
-our @RELEASES = split ' ', slurp_file('test/released/commits');
-my %script = (fef9331 => 'test/released/fef9331.sql', fc3ff86 => 'sql/zklock--1.0.sql', '39b8f94' => 'sql/zklock--1.1.sql');
-my %version = (fef9331 => '1.0', fc3ff86 => '1.0', '39b8f94' => '1.1');
+# The released commits, oldest first, with their versions and install scripts.
+my @lines = map { [split] } split /\n/, slurp_file('test/released/commits');
+our @RELEASES = map { $_->[0] } @lines;
+my %version = map { ($_->[0] => $_->[1]) } @lines;
+my %script = map { ($_->[0] => $_->[2]) } @lines;
 
 sub version_of { my ($release) = @_; return $version{$release}; }
 

@@ -6,6 +6,7 @@
 use strict;
 use warnings;
 
+use List::Util qw(uniq);
 use PostgreSQL::Test::Utils;
 use Test::More;
 use ZkRelease;
@@ -18,10 +19,11 @@ my $zk = coordinator(tick => 500)->start;
 my $node = $installation->node('a');
 $node->append_conf('postgresql.conf', "shared_preload_libraries = 'zklock'\nzklock.hosts = '@{[ $zk->hosts ]}'");
 $node->start;
-sql($node, qq{CREATE DATABASE "$_"}) foreach '1.0', '1.1', @ZkRelease::RELEASES;
+my @versions = uniq map { ZkRelease::version_of($_) } @ZkRelease::RELEASES;
+sql($node, qq{CREATE DATABASE "$_"}) foreach @versions, @ZkRelease::RELEASES;
 sql($node, 'CREATE EXTENSION zklock');
 is(sql($node, qq{CREATE EXTENSION zklock VERSION '$_'; SELECT extversion FROM pg_extension WHERE extname = 'zklock'}, $_),
-	$_, "a script that names the version $_ can create it") foreach '1.0', '1.1';
+	$_, "a script that names the version $_ can create it") foreach @versions;
 
 # The interface as a list of facts, each of which must stay true. Arguments with defaults can be appended.
 sub interface_of

@@ -105,7 +105,7 @@ foreach my $release (@ZkRelease::RELEASES)
 	# From 1.1 on, that value has disabled locking until a restart.
 	$old->restart unless $first_version;
 	is(sql($old, q{CREATE EXTENSION zklock; SELECT extversion, setting FROM pg_extension, pg_settings WHERE extname = 'zklock' AND name = 'zklock.max_locks'}),
-		$first_version ? '1.0|1024' : '1.1|4096', "$release runs the old library");
+		ZkRelease::version_of($release) . ($first_version ? '|1024' : '|4096'), "$release runs the old library");
 	wait_for_lease($old);
 
 	my %session = (new => ZkTest::Session->new($new), $release => ZkTest::Session->new($old));
