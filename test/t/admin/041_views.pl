@@ -144,7 +144,9 @@ ok(defined poll_until(sub { sql($node_a, q{SELECT state, lease_left FROM zk_sess
 is(sql($node_a, q{SELECT state, lease_left FROM zk_locks WHERE name = 'kept'}), 'lapsed|', 'a lock is lapsed');
 (undef, undef, $error) = $node_a->psql('postgres', q{SELECT * FROM zk_lock_queue('kept')});
 like($error, qr/ZK003|did not answer a query about lock "kept"/, 'and the queue cannot be asked for');
-ok(defined poll_until(sub { sql($node_a, q{SELECT expiries FROM zk_session}) >= 0 }), 'the views answer all the same');
+is(sql($node_a, q{SELECT l.pid, s.server_name FROM zk_locks l, zk_session s WHERE l.name = 'kept'}), $a->backend . '|a',
+	'the local views have their rows all the same');
+is(sql($node_a, q{SELECT acquired, released FROM zk_lock_stats WHERE name = 'kept'}), '1|0', 'and so have the statistics');
 $zk->proxy(1, 'accept');
 wait_for_lease($node_a);
 is(sql($node_a, q{SELECT state FROM zk_session}), 'connected', 'connected again');

@@ -69,6 +69,8 @@ sub lateness
 }
 
 # Many hold a lock each and wait for one that is hot: each of them may close a cycle, and none does.
+# Returns the seconds that a deadlock beside them lasts.
+sub deadlock_in_a_crowd
 {
 	my $hot = actor('b', take('hot'));
 	my @crowd = map { actor('a', take("of crowd/$_")) } 1 .. 40;
@@ -78,7 +80,9 @@ sub lateness
 	is(outcome($v), '40P01', 'a_crowd_does_not_keep_one_from_searching');
 	note sprintf 'its deadlock ends after %.1f s', $v->{took};
 	leave($hot, $h, $v, @crowd);
+	return $v->{took} // ZkActors::PATIENCE;
 }
+ok(ever_faster_than(0.3 + 2, \&deadlock_in_a_crowd), 'the deadlock ends about a second after deadlock_timeout');
 
 my @off = lateness('off');
 my @on = lateness('on');

@@ -1,5 +1,5 @@
 # Nothing leaks: while a backend holds or waits there is exactly one node of its in the
-# lock's directory, and however that ends there is none soon afterwards.
+# lock's directory, and however that ends there is none two seconds later.
 
 use strict;
 use warnings;
@@ -9,20 +9,21 @@ use Time::HiRes qw(time);
 use ZkTest;
 
 # What the design promises for every way of ending but the death of a whole server.
+use constant LIMIT => 2;
+
 my $zk = coordinator(tick => 500)->start;
 my $node = zk_server('a', $zk);
 my $lock_number = 0;
 
 # The directory is empty in time and stays empty: a node that comes back later is one
-# that some retry has made.
+# that some retry has made. Returns the seconds that it took.
 sub is_clean
 {
 	my ($lock, $what) = @_;
 	my $took = nodes_become($zk, $lock, 0, BEFORE_RECHECK);
 	ok(defined $took, "$what: no node is left")
 	  or diag join "\n", contenders($zk, $lock);
-	diag sprintf '%s took %.2f s', $what, $took if defined $took && $took > 1;
-	return;
+	return $took // BEFORE_RECHECK;
 }
 
 #
@@ -56,16 +57,21 @@ my @holders = (
 		sub { $node->safe_psql('postgres', 'SELECT pg_terminate_backend(' . $_[0]->backend . ')') } ],
 );
 
-foreach my $case (@holders)
+sub end_holder
 {
-	my ($what, $take, $end) = @$case;
+	my ($what, $take, $end) = @_;
 	my $lock = 'leftovers/case-' . ++$lock_number;
 	my $session = ZkTest::Session->new($node);
 
 	$session->query(sprintf $take, "'$lock'");
 	is(scalar contenders($zk, $lock), $what =~ /statement that acquired/ ? 0 : 1, "$what: one node while held");
 	$end->($session, "'$lock'");
-	is_clean($lock, $what);
+	return is_clean($lock, $what);
+}
+
+foreach my $case (@holders)
+{
+	ok(ever_faster_than(LIMIT, sub { end_holder(@$case) }), "$case->[0]: released within two seconds");
 }
 
 #
@@ -87,9 +93,10 @@ my @waiters = (
 );
 
 my $holder = ZkTest::Session->new($node, name => 'holder');
-foreach my $case (@waiters)
+
+sub end_waiter
 {
-	my ($what, $set, $end, $error) = @$case;
+	my ($what, $set, $end, $error) = @_;
 	my $lock = 'leftovers/case-' . ++$lock_number;
 	$holder->query("SELECT zk_lock_acquire('$lock')");
 
@@ -99,11 +106,18 @@ foreach my $case (@waiters)
 	ok(defined nodes_become($zk, $lock, 2), "$what: one node for the waiter");
 	$end->($waiter);
 	like($waiter->wait, $error, "$what: the wait ended as it should") if $error;
-	ok(defined nodes_become($zk, $lock, 1, BEFORE_RECHECK), "$what: only the holder's node is left")
+	my $took = nodes_become($zk, $lock, 1, BEFORE_RECHECK);
+	ok(defined $took, "$what: only the holder's node is left")
 	  or diag join "\n", contenders($zk, $lock);
 
 	$holder->query("SELECT zk_lock_release('$lock')");
 	is_clean($lock, $what);
+	return $took // BEFORE_RECHECK;
+}
+
+foreach my $case (@waiters)
+{
+	ok(ever_faster_than(LIMIT, sub { end_waiter(@$case) }), "$case->[0]: withdrawn within two seconds");
 }
 
 #
@@ -163,11 +177,17 @@ is_clean($lock, 'everybody gone');
 # The server goes: in an orderly way all nodes go with it, its own one too.
 #
 
-my $last = ZkTest::Session->new($node);
-$last->query("SELECT zk_lock_acquire('leftovers/shutdown')");
-is(scalar $zk->ls(ROOT . '/.zklock'), 1, 'the server has its member node');
-$node->stop('fast');
-is_clean('leftovers/shutdown', 'fast shutdown');
-ok(defined poll_until(sub { !$zk->ls(ROOT . '/.zklock') }, BEFORE_RECHECK), 'and its member node is gone');
+sub shut_down
+{
+	$node->start unless defined $node->{_pid};
+	my $last = ZkTest::Session->new($node);
+	$last->query("SELECT zk_lock_acquire('leftovers/shutdown')");
+	is(scalar $zk->ls(ROOT . '/.zklock'), 1, 'the server has its member node');
+	$node->stop('fast');
+	my $took = is_clean('leftovers/shutdown', 'fast shutdown');
+	ok(defined poll_until(sub { !$zk->ls(ROOT . '/.zklock') }, BEFORE_RECHECK), 'and its member node is gone');
+	return $took;
+}
+ok(ever_faster_than(LIMIT, \&shut_down), 'fast shutdown: released within two seconds');
 
 done_testing();

@@ -149,9 +149,11 @@ foreach my $cut (1, 2)
 	ok(defined meanwhile(sub { connects() > $before }), "cut $cut: connected again");
 }
 my $connects = connects();
+my ($first_turn, $other_offset) = ($turn, -s $other->logfile);
 $start = time;
 my $longest = meanwhile(sub { time - $start > $timeout + 1 });
-ok(defined $longest, 'others used the ensemble all the time');
+cmp_ok($turn - $first_turn, '>', 2 * $timeout, 'another server was granted locks all the time');
+unlike(log_since($other, $other_offset), qr/lease lapsed/, 'and its lease never lapsed');
 note sprintf 'they waited for %.2f s at most', $longest // -1;
 is(all_held(), 8000, 'after T and more: all are held, with the same tokens');
 is(worker_of($node), $worker, 'by the same worker');
@@ -170,9 +172,12 @@ is(all_held(), 7999, 'and no other');
 # Nobody answers for longer than T: everything is lost, in one transaction of the ensemble.
 my @modes = sort map { $zk->mode($_) // 'dead' } $zk->all;
 is("@modes", 'follower follower leader', 'three nodes are at work');
+($first_turn, $other_offset) = ($turn, -s $other->logfile);
 $zk->proxy(undef, 'freeze');
 $longest = meanwhile(sub { members($zk, 'a') eq '' });
-ok(defined $longest, 'expired, and others used the ensemble all the time');
+ok(defined $longest, 'the session expires');
+cmp_ok($turn - $first_turn, '>', $timeout, 'expired: another server was granted locks meanwhile');
+unlike(log_since($other, $other_offset), qr/lease lapsed/, 'expired: and its lease never lapsed');
 is(nodes_after_bystander(), 0, 'expired: all nodes are gone');
 note sprintf 'others waited for %.2f s at most', $longest // -1;
 @modes = sort map { $zk->mode($_) // 'dead' } $zk->all;

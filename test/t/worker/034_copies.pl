@@ -150,8 +150,11 @@ my %deaths = (
 	'postmaster killed' => sub { kill 'KILL', postmaster_of($victim); },
 	'everything killed, as by a reboot' => sub { kill 'KILL', processes_of($victim); },
 );
-foreach my $death (sort keys %deaths)
+
+# Returns the seconds until the other server has the lock.
+sub kill_victim
 {
+	my ($death) = @_;
 	my $dying = ZkTest::Session->new($victim);
 	$dying->query(q{SELECT zk_lock_acquire('death')});
 	my $before = members($zk, 'victim');
@@ -161,7 +164,8 @@ foreach my $death (sort keys %deaths)
 	my $start = time;
 	$deaths{$death}->();
 	like($holder->wait // '', qr/^\d+$/, "$death: the lock is free");
-	cmp_ok(time - $start, '>', T - 1.5, "$death: not before the session has expired");
+	my $took = time - $start;
+	cmp_ok($took, '>', T - 1.5, "$death: not before the session has expired");
 	is(members($zk, 'victim'), '', "$death: nothing is left");
 	ok(defined poll_until(sub { !grep { kill 0, $_ } @processes }), "$death: no process is left");
 	$dying->kill_client;
@@ -173,6 +177,12 @@ foreach my $death (sort keys %deaths)
 	wait_for_lease($victim);
 	is($victim->safe_psql('postgres', q{SELECT zk_lock_acquire('death') IS NOT NULL}), 't', "$death: started again, it can take locks");
 	isnt(members($zk, 'victim'), $before, "$death: on another session");
+	return $took;
+}
+
+foreach my $death (sort keys %deaths)
+{
+	ok(ever_faster_than(T + 0.5 + 1, sub { kill_victim($death) }), "$death: free after T, a tick and a second");
 }
 $victim->stop;
 $holder->quit;
