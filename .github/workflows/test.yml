@@ -1,28 +1,42 @@
-# The full tier on each supported major version of PostgreSQL, from PostgreSQL's own archive, and on the
-# version that Debian has. What a contributor runs at home is the same: test/run.
+# Each push runs the gate on every supported major version of PostgreSQL, once on arm64 and once under
+# AddressSanitizer. The full tier runs nightly. Both are the commands that a contributor runs.
 
 name: test
-on: [push, pull_request]
+on:
+  push:
+  pull_request:
+  schedule:
+    - cron: '17 2 * * *'
+  workflow_dispatch:
+    inputs:
+      full:
+        description: Run the full tier
+        type: boolean
+
+permissions:
+  contents: read
 
 jobs:
   test:
-    runs-on: ubuntu-latest
+    runs-on: ${{ matrix.runner || 'ubuntu-latest' }}
     timeout-minutes: 90
     container:
       image: debian:${{ matrix.debian }}
-      # Some tests look into a server with gdb, and a server needs more than 64 MB in /dev/shm.
-      options: --cap-add SYS_PTRACE --shm-size 1g
+      # The tests wait for killed processes to disappear, so an init process must reap them. Some look into
+      # a server with gdb, and a server needs more than 64 MB in /dev/shm.
+      options: --init --cap-add SYS_PTRACE --shm-size 1g
     strategy:
       fail-fast: false
       matrix:
         include:
           - { debian: bookworm, postgres: 15, archive: debian }
-          - { debian: bookworm, postgres: 16, archive: pgdg }
+          - { debian: bookworm, postgres: 16, archive: pgdg, runner: ubuntu-24.04-arm }
           - { debian: trixie, postgres: 17, archive: debian }
+          - { debian: trixie, postgres: 17, archive: debian, options: --asan -j 4 }
           - { debian: trixie, postgres: 18, archive: pgdg }
           - { debian: trixie, postgres: 19, archive: pgdg }
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - name: PostgreSQL's archive
         if: matrix.archive == 'pgdg'
         run: |
@@ -34,10 +48,13 @@ jobs:
           apt-get update
           apt-get install -y --no-install-recommends postgresql-${{ matrix.postgres }} postgresql-server-dev-${{ matrix.postgres }}
       - name: Tests
-        run: PG_CONFIG=/usr/lib/postgresql/${{ matrix.postgres }}/bin/pg_config .ci/run
+        env:
+          PG_CONFIG: /usr/lib/postgresql/${{ matrix.postgres }}/bin/pg_config
+        # The row with a sanitizer always runs the gate; its full tier belongs to the long tier.
+        run: .ci/run ${{ matrix.options || ((github.event_name == 'schedule' || inputs.full) && '--full') || '' }}
       - name: Logs of what failed
         if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
-          name: failed-${{ matrix.postgres }}
+          name: failed-${{ matrix.postgres }}-${{ strategy.job-index }}
           path: test/build/failed
