@@ -6,7 +6,7 @@
 #   make with_llvm=no                                       # no bitcode for the JIT
 #   make WITH_ZOOKEEPER=no                                  # without ZooKeeper, or WITH_ETCD=no without etcd
 #
-#   make check                                              # all tests: test/run
+#   make check                                              # the main tests: test/run
 #   make prove_installcheck PROVE_TESTS=test/t/locks/001_exclusion.pl
 #   make dist                                               # the last commit as zklock-VERSION.zip
 #

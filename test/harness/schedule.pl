@@ -2,10 +2,14 @@
 #
 # schedule.pl - print the runs of TAP files in the order in which they start.
 #
-#	schedule.pl quick|full 'COORDINATOR...' [FILE|FOLDER...]
+#	schedule.pl gate|quick|full|any 'COORDINATOR...' [FILE|FOLDER...]
+#	schedule.pl record DURATIONS
 #
 # Each line is COORDINATOR:FILE. A folder stands for its files that belong to the tier, and the default
-# is test/t. test/README describes the rules, and test/harness/schedule has the order.
+# is test/t. The longest runs start first, so that none of them runs alone at the end. test/README
+# describes the rules, and test/harness/schedule has the files of the gate and the quick tier.
+#
+# "record" merges the output of tap.pl into test/harness/durations.
 #
 # Copyright (c) 2026, zklock developers
 
@@ -18,12 +22,20 @@ use List::Util qw(any uniq);
 use lib 'test/perl';
 use ZkProcess qw(read_file);
 
+use constant DURATIONS => 'test/harness/durations';
+
+# The seconds that are assumed for a run without a recorded duration.
+use constant UNKNOWN => 30;
+
 my ($tier, $chosen, @paths) = @ARGV;
 my @coordinators = split ' ', $chosen;
 my @named = grep { !-d } @paths;
 my @folders = @paths ? grep { -d } @paths : 'test/t';
 my @all = sort { basename($a) cmp basename($b) } glob 'test/t/*.pl test/t/*/*.pl';
 my %path_of = map { (basename($_, '.pl') => $_) } @all;
+
+# The coordinator that the schedule names for a file.
+my %preferred;
 
 # Return the content of a file, which must exist.
 sub text_of
@@ -38,7 +50,13 @@ sub section
 	my ($name) = @_;
 	my ($lines) = text_of('test/harness/schedule') =~ /^\[$name\]\n(.*?)(?=^\[|\z)/ms
 	  or die "test/harness/schedule has no section $name\n";
-	return map { $path_of{$_} // die "test/harness/schedule names $_, which does not exist\n" } $lines =~ /^(\w+)/mg;
+	my @files;
+	while ($lines =~ /^(\w+)[ \t]*(\w*)/mg)
+	{
+		push @files, $path_of{$1} // die "test/harness/schedule names $1, which does not exist\n";
+		$preferred{ $files[-1] } = $2;
+	}
+	return @files;
 }
 
 # Return the coordinators on which a file runs.
@@ -55,6 +73,7 @@ sub coordinators_of
 		# A file that was named runs anyway, and reports why it is skipped.
 		return $is_named ? @coordinators : ();
 	}
+	return $preferred{$file} if !$is_named && any { $_ eq ($preferred{$file} // '') } @coordinators;
 	return @coordinators if $is_named || $text !~ /^# Either coordinator will do\.$/m;
 	my ($number) = $file =~ m{/(\d+)_};
 	return $coordinators[ $number % @coordinators ];
@@ -67,11 +86,33 @@ sub in_folders
 	return any { index($file, "$_/") == 0 } @folders;
 }
 
+# Return the durations in a file, as pairs of COORDINATOR:FILE and seconds.
+sub durations_in
+{
+	my ($file) = @_;
+	return text_of($file) =~ /^(\w+:\S+) (\d+)$/mg;
+}
+
+my %seconds = durations_in(DURATIONS);
+if ($tier eq 'record')
+{
+	%seconds = (%seconds, durations_in($chosen));
+	my @runs = sort grep { -e (s/^\w+://r) } keys %seconds;
+	open my $fh, '>', DURATIONS or die DURATIONS . ": $!\n";
+	print $fh "# The seconds that each TAP run takes on two processors, beside five others. \"test/run --record\"\n",
+	  "# writes this file.\n", map { "$_ $seconds{$_}\n" } @runs;
+	close $fh or die DURATIONS . ": $!\n";
+	exit;
+}
+
 my @tier =
-  $tier eq 'quick'
-  ? section('safety')
-  : grep { text_of($_) !~ /^# Tier: long\.$/m } section('safety'), section('slow'), @all;
+	$tier eq 'quick' ? section('safety')
+  : $tier eq 'gate' ? (section('safety'), section('gate'))
+  : $tier eq 'full' ? grep { text_of($_) !~ /^# Tier: long\.$/m } @all
+  : @all;
+my @runs;
 foreach my $file (uniq @named, grep { in_folders($_) } @tier)
 {
-	print "$_:$file\n" foreach coordinators_of($file);
+	push @runs, map { "$_:$file" } coordinators_of($file);
 }
+print "$_\n" foreach sort { ($seconds{$b} // UNKNOWN) <=> ($seconds{$a} // UNKNOWN) } @runs;

@@ -11,7 +11,7 @@
 # were skipped, and waits for ever for a test that hangs. Each file gets SECONDS;
 # a test in which something hangs is exactly what must not stop the rest.
 # COUNTS_FILE gets one line, "passed failed skipped". Each skip is listed with its reason at the
-# end. A skip without a reason is a failure.
+# end. A skip without a reason is a failure. COUNTS_FILE.durations gets the seconds of each run that passed.
 #
 # Copyright (c) 2026, zklock developers
 
@@ -26,7 +26,7 @@ my ($jobs, $seconds, $counts_file, @files) = @ARGV;
 my @include = map { ('-I', $_) } split /:/, $ENV{PERL5LIB} // '';
 
 my ($passed, $failed, $skipped) = (0, 0, 0);
-my (@remarks, %skips);
+my (@remarks, %skips, @durations);
 
 # Return the file of a run, and the environment that differs for it.
 sub parse_run
@@ -125,6 +125,8 @@ sub count_test
 		  : join '; ', $parser->parse_errors, 'exit code ' . $parser->exit;
 	}
 	push @remarks, log_excerpt($file) if $parser->failed || $parser->exit;
+	push @durations, sprintf "%s %.0f\n", $file, $parser->end_time - $parser->start_time
+	  unless $parser->has_problems || defined $parser->skip_all;
 	return;
 }
 
@@ -156,4 +158,7 @@ print "$_\n" foreach @remarks;
 open my $fh, '>', $counts_file or die "$counts_file: $!\n";
 print $fh "$passed $failed $skipped\n";
 close $fh or die "$counts_file: $!\n";
+open $fh, '>', "$counts_file.durations" or die "$counts_file.durations: $!\n";
+print $fh @durations;
+close $fh or die "$counts_file.durations: $!\n";
 exit($failed ? 1 : 0);
