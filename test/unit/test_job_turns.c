@@ -49,8 +49,19 @@ test_examples(void)
 
 	call.closes_at = 60 * SECOND;
 	finds_busy(&turns, call, 3);
-	CHECK(!runs(&turns, call, 2, 20 * SECOND) && !runs(&turns, call, 2, 39 * SECOND) && runs(&turns, call, 2, 40 * SECOND),
-		  "or half of the time that the tick stays open");
+	CHECK(!runs(&turns, call, 2, 20 * SECOND) && !runs(&turns, call, 2, 29 * SECOND) && runs(&turns, call, 2, 30 * SECOND),
+		  "no caller yields in the second half of a short tick");
+	CHECK(!runs(&turns, call, 2, 0) && runs(&turns, call, 3, 0), "but the waiting caller keeps its place");
+	finds_busy(&turns, call, 2);
+	call.in_backlog = true;
+	CHECK(!runs(&turns, call, 3, 59 * SECOND), "in a backlog, a caller yields until the tick closes");
+	call.in_backlog = false;
+	call.closes_at = 60 * MINUTE;
+	turns.deadline = ZKL_CALENDAR_NONE;
+	CHECK(!runs(&turns, call, 3, 54 * MINUTE - 1), "a caller yields for a long tick");
+	turns.deadline = ZKL_CALENDAR_NONE;
+	CHECK(runs(&turns, call, 3, 54 * MINUTE), "except in its last six minutes");
+	call.closes_at = 60 * SECOND;
 	finds_busy(&turns, call, 3);
 	zkl_turns_success(&turns, false);
 	CHECK(runs(&turns, call, 2, 0) && !runs(&turns, call, 2, 0), "a success ends the yielding, but the callers stay known");

@@ -210,6 +210,8 @@ turn_call(const ZklAttempt *attempt, const ZklRecord *record)
 
 	call.strict = !zkl_record_is_scheduled(record);
 	call.closes_at = zkl_calendar_closes_at(&attempt->calendar, call.tick);
+	call.in_backlog = record->failures > 1 && record->tick < call.tick &&
+		zkl_calendar_next(&attempt->calendar, call.tick) <= call.now;
 	return call;
 }
 

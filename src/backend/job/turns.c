@@ -118,22 +118,29 @@ zkl_turns_busy(ZklTurns *turns, const ZklTurnCall *call)
 	turn->busy = call->strict ? turn->busy + 1 : ZKL_TURNS_WAITING;
 }
 
+static int64_t
+call_interval(const ZklTurnCall *call)
+{
+	if (call->closes_at >= call->tick + 2 * ZKL_TURNS_PATIENCE)
+		return ZKL_TURNS_PATIENCE;
+	return (call->closes_at - call->tick) / 2;
+}
+
 bool
 zkl_turns_yield(ZklTurns *turns, const ZklTurnCall *call)
 {
-	int64_t		latest = call->now + ZKL_TURNS_PATIENCE;
+	int64_t		deadline = call->now + call_interval(call);
 
 	turn_to_tick(turns, call);
 	if (turns->deadline != ZKL_CALENDAR_NONE && call->now >= turns->deadline &&
 		must_yield(turns, position_of(turns, call->caller)))
 		drop_absent(turns);
-	if (!must_yield(turns, position_of(turns, call->caller)))
+	if (!must_yield(turns, position_of(turns, call->caller)) || (deadline >= call->closes_at && !call->in_backlog))
 		return false;
 
 	/* A deadline far ahead comes from a wrong clock. */
-	if (turns->deadline == ZKL_CALENDAR_NONE || turns->deadline > latest + ZKL_TURNS_PATIENCE)
-		turns->deadline = call->closes_at < latest + ZKL_TURNS_PATIENCE ?
-			call->now + (call->closes_at - call->now) / 2 : latest;
+	if (turns->deadline == ZKL_CALENDAR_NONE || turns->deadline > call->now + 2 * ZKL_TURNS_PATIENCE)
+		turns->deadline = deadline;
 	zkl_turns_busy(turns, call);
 	return true;
 }

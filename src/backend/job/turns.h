@@ -12,8 +12,12 @@
  * to every waiting caller ahead of it, and an attempt moves it to the end. So a waiting caller
  * sees at most one attempt of each other caller, whether or not that attempt reports its end.
  *
- * The first yield after an attempt sets a deadline. At the deadline, the waiting callers that
- * could have run and did not are dropped.
+ * The "interval" is the longest time between two calls of a caller: ZKL_TURNS_PATIENCE, or half of
+ * the time that the tick is open. The first yield after an attempt sets a deadline one interval
+ * ahead. At the deadline, the waiting callers that could have run and did not are dropped.
+ *
+ * No caller yields in the last interval of a tick, because it may be the last one to call. A backlog
+ * is the exception: there every tick is about to close, and a failing caller would never yield.
  *
  * A job without a stored schedule is "strict": a caller is waiting only after two answers "busy"
  * for the same tick. A program that calls once for each tick then never makes another one yield.
@@ -57,6 +61,8 @@ typedef struct ZklTurnCall
 	bool		strict;
 	int64_t		tick;
 	int64_t		closes_at;		/* of the tick */
+	bool		in_backlog;		/* failures have lost the previous tick, and a
+								 * later one is open */
 	int64_t		now;
 } ZklTurnCall;
 

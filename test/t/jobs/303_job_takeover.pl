@@ -91,14 +91,15 @@ foreach my $round (1, 2)
 is(answer($node_a, call_job('plain', 'SELECT')), 'busy|', 'then a yields');
 is(answer($node_b, call_job('plain', 'SELECT')), "done|$t2", 'and b takes over');
 
-# A caller that has disappeared delays a retry by half of the time that a tick stays open.
-sql($node_a, q{SELECT zk_job_schedule('gone', '1 second', first_at => now())});
+# The caller b waits and then disappears. That delays a retry, but does not cost the tick.
+sql($node_a, q{SELECT zk_job_schedule('gone', '1 day', max_delay => '1 h', first_at => now() - interval '50 min')});
 $runner = hang('gone', run_due('gone', $failing));
 is(answer($node_b, run_due('gone', 'SELECT')), 'busy|', 'b waits once');
 open_gate();
 $runner->wait;
 is($runner->query(run_due('gone', 'SELECT')), 'busy|', 'a yields');
-ok(defined poll_until(sub { $runner->query(run_due('gone', 'SELECT')) =~ /^done/m }, $PostgreSQL::Test::Utils::timeout_default), 'but not for ever');
+sql($node_a, q{SELECT zk_job_schedule('gone', '1 day', max_delay => '55 min')});
+like($runner->query(run_due('gone', 'SELECT')), qr/^done/, 'but not when the tick is about to close');
 
 $_->quit foreach $gate, $runner;
 $_->stop foreach $node_a, $node_b, $ledger;
