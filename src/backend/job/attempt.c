@@ -228,14 +228,35 @@ has_turn(ZklAttempt *attempt)
 	return false;
 }
 
+/* Registers the caller as waiting, unless it has made the latest attempt. */
+static void
+wait_behind_attempt(ZklAttempt *attempt)
+{
+	ZklRecord  *record = &attempt->store.record;
+	ZklTurnCall call = turn_call(attempt, record);
+
+	if (strcmp(record->caller, attempt->caller) != 0)
+		zkl_turns_busy(&record->turns, &call);
+}
+
 /*
  * A caller yields without the lock, which it would keep from the waiting one. But only the lock
  * tells whether an unreported attempt has ended.
+ *
+ * In mode "no retry", a tick is over as soon as it starts. The other callers find nothing due, so
+ * they must begin to wait without an open tick.
  */
 static bool
 may_try_lock(ZklAttempt *attempt, bool may_be_stale)
 {
-	return plan_with_record(attempt, may_be_stale) && (attempt->store.record.unreported || has_turn(attempt));
+	const ZklRecord *record = &attempt->store.record;
+
+	if (plan_with_record(attempt, may_be_stale))
+		return record->unreported || has_turn(attempt);
+	if (zkl_record_is_scheduled(record) && record->mode == ZKL_JOB_NO_RETRY && !record->paused &&
+		(record->unreported || record->failures > 0))
+		wait_behind_attempt(attempt);
+	return false;
 }
 
 /* The remote transaction of a target has one snapshot. */

@@ -79,6 +79,23 @@ is(answer($node_a, run_due('once', 'SELECT')), 'busy|', 'no retry: a yields');
 is(answer($node_b, run_due('once', q{SELECT 1 / ($1 > '} . tick(0) . q{')::int})), "done|$t2", 'no retry: b runs the later ticks');
 $runner->quit;
 
+# That also holds if the server finds nothing due, during the attempt or after it.
+foreach my $when (qw(during after))
+{
+	my $name = "once-$when";
+	sql($node_a, schedule_hourly($name, q{mode => 'no retry'}));
+	$runner = hang($name, run_due($name, $failing));
+	is(answer($node_b, run_due($name, 'SELECT')), 'not due|', "$name: b calls") if $when eq 'during';
+	open_gate();
+	like($runner->wait, qr/ERROR:  22012/, "$name: the attempt fails");
+	is($runner->query(run_due($name, 'SELECT')), 'not due|', "$name: a calls again");
+	is(answer($node_b, run_due($name, 'SELECT')), 'not due|', "$name: b calls") if $when eq 'after';
+	sql($node_a, "SELECT zk_job_schedule('$name', '1 hour', mode => 'no retry', first_at => now())");
+	is($runner->query(run_due($name, 'SELECT')), 'busy|', "$name: a yields the next tick");
+	like(answer($node_b, run_due($name, 'SELECT')), qr/^done/, "$name: b runs it");
+	$runner->quit;
+}
+
 # Without a schedule, a server must have found the same tick busy twice.
 foreach my $round (1, 2)
 {
