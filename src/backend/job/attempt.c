@@ -189,8 +189,12 @@ plan_with_record(ZklAttempt *attempt, bool may_be_stale)
 	}
 	check_mode(attempt);
 
-	read_progress(attempt, may_be_stale);
-	zkl_status_correct(record, attempt->progress.last);
+	/* The target of a paused job may be down for maintenance. */
+	if (!record->paused || !OidIsValid(attempt->target))
+	{
+		read_progress(attempt, may_be_stale);
+		zkl_status_correct(record, attempt->progress.last);
+	}
 	if (record->paused)
 	{
 		attempt->outcome = "paused";
