@@ -32,6 +32,15 @@
 /* Our use of a desk, ASKED. */
 static uint64 my_word;
 
+/* Set during zkl_inquire_briefly(), and 0 otherwise. */
+static ZklTime stops_for_interrupt_at = 0;
+
+static bool
+must_stop(ZklTime now, ZklTime until)
+{
+	return now >= until || (stops_for_interrupt_at != 0 && now >= stops_for_interrupt_at && (QueryCancelPending || ProcDiePending));
+}
+
 /* Take a free desk, from "first" on and before "end", and with it ask what is on our slip. */
 static ZklDesk *
 take_desk(int first, int end)
@@ -120,7 +129,7 @@ wait_for_answer(ZklDesk *desk, ZklDesk *answer, ZklTime until)
 
 	while ((word = pg_atomic_read_u64(&desk->word)) == my_word)
 	{
-		if (zkl_now() >= until)
+		if (must_stop(zkl_now(), until))
 		{
 			leave_desk(0, PointerGetDatum(desk));
 			return false;
@@ -158,7 +167,7 @@ queue_for_desk(int first, ZklTime *until, int timeout)
 		ZklTime		now = zkl_now();
 		uint32		before = answers;
 
-		if (now >= *until || now - start >= ZKL_MS(QUEUEING_MAX_MS))
+		if (must_stop(now, *until) || now - start >= ZKL_MS(QUEUEING_MAX_MS))
 			return NULL;
 
 		/*
@@ -200,7 +209,7 @@ query(const ZklQuestion *question, int first, ZklTime *until, int timeout)
 	{
 		if (query_at_desk(desk, answer, *until))
 			return answer;
-		if (zkl_now() >= *until)
+		if (must_stop(zkl_now(), *until))
 			break;
 	}
 	return NULL;
@@ -226,11 +235,30 @@ zkl_inquire(const ZklQuestion *question, bool looks, int timeout)
 }
 
 ZklDesk *
-zkl_inquire_quietly(const ZklQuestion *question, int timeout, bool patient)
+zkl_inquire_quietly(const ZklQuestion *question, int timeout)
 {
 	ZklTime		until = zkl_now() + ZKL_MS(timeout);
 
-	return query(question, ZKL_DESKS_OPERATORS, &until, patient ? timeout : 0);
+	return query(question, ZKL_DESKS_OPERATORS, &until, timeout);
+}
+
+ZklDesk *
+zkl_inquire_briefly(const ZklQuestion *question, ZklTime until, ZklTime interruptible_at)
+{
+	ZklDesk    *volatile answer = NULL;
+
+	stops_for_interrupt_at = interruptible_at;
+	PG_TRY();
+	{
+		if (!must_stop(zkl_now(), until))
+			answer = query(question, ZKL_DESKS_OPERATORS, &until, 0);
+	}
+	PG_FINALLY();
+	{
+		stops_for_interrupt_at = 0;
+	}
+	PG_END_TRY();
+	return answer;
 }
 
 /* ------------------------------------------------------------------------

@@ -22,9 +22,15 @@ extern ZklDesk *zkl_inquire(const ZklQuestion *question, bool looks, int timeout
 
 /*
  * The same for a query that is optional. It returns NULL instead of raising an error, and reads no
- * catalog. Unless it is "patient", time spent behind other backends counts too.
+ * catalog.
  */
-extern ZklDesk *zkl_inquire_quietly(const ZklQuestion *question, int timeout, bool patient);
+extern ZklDesk *zkl_inquire_quietly(const ZklQuestion *question, int timeout);
+
+/*
+ * The same while interrupts are held. The wait ends at "until", whatever other backends do. From
+ * "interruptible_at" on, a pending cancel or termination ends it too.
+ */
+extern ZklDesk *zkl_inquire_briefly(const ZklQuestion *question, ZklTime until, ZklTime interruptible_at);
 
 /*
  * The same for those who look for deadlocks, and have something else to wait for. To begin

@@ -39,6 +39,8 @@
 int			DeadlockTimeout = 20;
 int			MyProcPid = OWN;
 PGPROC	   *MyProc;
+volatile sig_atomic_t QueryCancelPending;
+volatile sig_atomic_t ProcDiePending;
 sigjmp_buf *PG_exception_stack;
 ErrorContextCallback *error_context_stack;
 bool		zkl_deadlock_detection = true;

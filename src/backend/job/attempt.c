@@ -460,7 +460,11 @@ zkl_attempt_end(ZklAttempt *attempt, ZklEnding ending, const char *error)
 	attempt->started = false;
 	zkl_history_end(attempt->store.name, attempt->token, ending, error);
 
-	zkl_store_init(&store, attempt->store.name, INTERRUPTS_CAN_BE_PROCESSED() ? ZKL_STORE_OPTIONAL : ZKL_STORE_BRIEF);
+	if (INTERRUPTS_CAN_BE_PROCESSED())
+		zkl_store_init(&store, attempt->store.name, ZKL_STORE_OPTIONAL);
+	else
+		zkl_store_init_brief(&store, attempt->store.name, attempt->canceled ? ZKL_STORE_GRACE_MS : ZKL_STORE_TIMEOUT_MS,
+							 ZKL_STORE_GRACE_MS);
 	do
 	{
 		zkl_store_read(&store);
@@ -510,9 +514,12 @@ zkl_attempt_release(const ZklAttempt *attempt)
 void
 zkl_attempt_abort(ZklAttempt *attempt, const ErrorData *error, const char *remark)
 {
+	const ZklHold *hold = zkl_attempt_hold(attempt);
 	char	   *text;
 
+	/* A broken lock looks like a cancel, but the coordinator has answered. */
 	zkl_guard_refresh();
+	attempt->canceled = error->sqlerrcode == ERRCODE_QUERY_CANCELED && (hold == NULL || hold->loss != ZKL_LOSS_BROKEN);
 	text = attempt->started ? describe_error(attempt, error) : NULL;
 	zkl_attempt_release(attempt);
 	if (text == NULL)

@@ -51,6 +51,7 @@ typedef struct ZklAttempt
 	bool		started;		/* and has not ended */
 	ZklTime		started_at;
 	ZklTickClaim *claim;
+	bool		canceled;		/* so the report must not take long */
 } ZklAttempt;
 
 /* Prepares an attempt by this server at the job that the first argument names. */

@@ -16,6 +16,7 @@
 #include "backend/messages.h"
 #include "common/errors.h"
 #include "common/settings.h"
+#include "shared/shmem.h"
 
 /* Records without a schedule leave room for those of operators. */
 #define MAX_RECORDS				10000
@@ -37,15 +38,13 @@ is_optional(const ZklStore *store)
 static ZklDesk *
 query(const ZklStore *store, ZklQuestion *question)
 {
-	int			left = ZKL_STORE_TIMEOUT_MS;
-
 	strlcpy(question->name, store->name, sizeof(question->name));
 	question->note.kind = ZKL_NOTE_JOB;
-	if (!is_optional(store))
-		return zkl_inquire(question, store->use != ZKL_STORE_OPERATOR, left);
 	if (store->use == ZKL_STORE_BRIEF)
-		left -= (int) ((zkl_now() - store->since) / 1000);
-	return left > 0 ? zkl_inquire_quietly(question, left, store->use == ZKL_STORE_OPTIONAL) : NULL;
+		return zkl_inquire_briefly(question, store->until, store->interruptible_at);
+	if (store->use == ZKL_STORE_OPTIONAL)
+		return zkl_inquire_quietly(question, ZKL_STORE_TIMEOUT_MS);
+	return zkl_inquire(question, store->use != ZKL_STORE_OPERATOR, ZKL_STORE_TIMEOUT_MS);
 }
 
 static void
@@ -72,8 +71,18 @@ zkl_store_init(ZklStore *store, const char *name, ZklStoreUse use)
 	memset(store, 0, sizeof(*store));
 	strlcpy(store->name, name, sizeof(store->name));
 	store->use = use;
-	store->since = zkl_now();
 	zkl_record_init(&store->record);
+}
+
+void
+zkl_store_init_brief(ZklStore *store, const char *name, int limit_ms, int grace_ms)
+{
+	ZklTime		now = zkl_now();
+	bool		has_lease = zkl_shared != NULL && now < zkl_word_deadline(pg_atomic_read_u64(&zkl_shared->lease));
+
+	zkl_store_init(store, name, ZKL_STORE_BRIEF);
+	store->until = has_lease ? now + ZKL_MS(limit_ms) : now;
+	store->interruptible_at = now + ZKL_MS(grace_ms);
 }
 
 static void
@@ -119,7 +128,7 @@ zkl_store_is_changed(const ZklStore *store)
 static void
 count_conflict(ZklStore *store)
 {
-	if (store->conflicts++ == 0 && store->use != ZKL_STORE_BRIEF)
+	if (store->conflicts++ == 0)
 		store->since = zkl_now();
 	if (store->conflicts < MIN_CONFLICTS || zkl_now() - store->since < ZKL_MS(CONFLICTS_TIMEOUT_MS))
 		return;

@@ -25,12 +25,15 @@
 /* How long the coordinator may take to answer one query, in ms. */
 #define ZKL_STORE_TIMEOUT_MS	2000
 
+/* How long a backend that is to stop may still wait for the coordinator, in ms. */
+#define ZKL_STORE_GRACE_MS		500
+
 typedef enum ZklStoreUse
 {
 	ZKL_STORE_REQUIRED,			/* a failure raises an error */
 	ZKL_STORE_OPERATOR,			/* the same, with the mailbox for operators */
 	ZKL_STORE_OPTIONAL,			/* a failure sets "failed", and ends the loop */
-	ZKL_STORE_BRIEF				/* the same, within one timeout in total */
+	ZKL_STORE_BRIEF				/* the same; see zkl_store_init_brief() */
 } ZklStoreUse;
 
 typedef struct ZklStore
@@ -50,9 +53,17 @@ typedef struct ZklStore
 	char		unchanged[ZKL_RECORD_SIZE];
 	int			conflicts;
 	ZklTime		since;
+	ZklTime		until;			/* if brief */
+	ZklTime		interruptible_at;	/* likewise */
 } ZklStore;
 
 extern void zkl_store_init(ZklStore *store, const char *name, ZklStoreUse use);
+
+/*
+ * Prepares an optional change while interrupts are held. All its queries together take at most
+ * "limit_ms". After "grace_ms", a pending interrupt ends them too. Without a lease, none is made.
+ */
+extern void zkl_store_init_brief(ZklStore *store, const char *name, int limit_ms, int grace_ms);
 
 /* Reads the current record. */
 extern void zkl_store_read(ZklStore *store);
