@@ -88,7 +88,7 @@ try_record(const char *bytes, size_t size)
 
 	if (!zkl_record_read(bytes, size, &record))
 		return;
-	zkl_status_abandon(&record, 0);
+	zkl_status_abandon(&record);
 	if (!zkl_turns_yield(&record.turns, &call))
 		zkl_status_start(&record, &call, "a", 1);
 	MUST(zkl_record_write(&record, first) < ZKL_RECORD_SIZE);

@@ -107,7 +107,7 @@ start(ZklRecord *record, int64_t token, int64_t tick)
 {
 	ZklTurnCall call = {.caller = 1, .tick = tick, .now = tick};
 
-	zkl_status_abandon(record, tick);
+	zkl_status_abandon(record);
 	zkl_status_start(record, &call, "a", token);
 }
 
@@ -115,7 +115,7 @@ start(ZklRecord *record, int64_t token, int64_t tick)
 static void
 report(ZklRecord *record, int64_t token, const char *error)
 {
-	ZklReport	end = {error != NULL ? ZKL_ENDING_FAILED : ZKL_ENDING_DONE, error == NULL, token, 1, 0, error};
+	ZklReport	end = {error != NULL ? ZKL_ENDING_FAILED : ZKL_ENDING_DONE, error == NULL, token, 1, 1, 0, error};
 
 	zkl_status_report(record, &end);
 	zkl_status_report(record, &end);
@@ -127,43 +127,104 @@ test_states(void)
 	ZklRecord	record;
 
 	(void) read_text("{\"mode\":\"retry\",\"schedule\":\"1 hour\",\"zone\":\"UTC\"}", &record);
-	CHECK_STR(zkl_status_state(&record, &hourly, 10 * MINUTE - 1), "idle", "a tick may wait for ten minutes");
-	CHECK_STR(zkl_status_state(&record, &hourly, 10 * MINUTE), "overdue", "a job that has never run becomes overdue");
+	CHECK_STR(zkl_status_state(&record, &hourly, 10 * MINUTE - 1).name, "idle", "a tick may wait for ten minutes");
+	CHECK_STR(zkl_status_state(&record, &hourly, 10 * MINUTE).name, "overdue", "a job that has never run becomes overdue");
 	start(&record, 1, 0);
-	CHECK_STR(zkl_status_state(&record, &hourly, 69 * MINUTE), "running", "the running tick is not overdue");
-	CHECK_STR(zkl_status_state(&record, &hourly, 70 * MINUTE), "overdue", "but the next one is");
+	CHECK_STR(zkl_status_state(&record, &hourly, 69 * MINUTE).name, "running", "the running tick is not overdue");
+	CHECK_STR(zkl_status_state(&record, &hourly, 70 * MINUTE).name, "overdue", "but the next one is");
 	CHECK_INT(zkl_status_next_tick(&record, &hourly, 0), HOUR, "the running tick is not the next one");
 
 	start(&record, 2, 0);
 	CHECK(record.failures == 1 && strstr(record.error, "without a report") != NULL, "the successor counts an unreported attempt");
 	report(&record, 1, "late");
 	CHECK(record.failures == 1 && record.unreported && strcmp(record.error, "late") == 0, "a late report only replaces the text");
-	CHECK_STR(zkl_status_state(&record, &hourly, 0), "failing", "a retry does not end the failure");
+	CHECK_STR(zkl_status_state(&record, &hourly, 0).name, "failing", "a retry does not end the failure");
 	report(&record, 2, "second");
 	report(&record, 1, "late");
 	CHECK(record.failures == 2 && strcmp(record.error, "second") == 0, "an older report does not replace a newer error");
 	record.paused = true;
-	CHECK_STR(zkl_status_state(&record, &hourly, 0), "paused", "a pause hides the failure");
+	CHECK_STR(zkl_status_state(&record, &hourly, 0).name, "paused", "a pause hides the failure");
 	record.paused = false;
 
-	zkl_status_correct(&record, NONE);
+	zkl_status_correct(&record, NONE, 1, 0);
 	CHECK_INT(record.failures, 2, "progress without the tick changes nothing");
-	zkl_status_correct(&record, 0);
-	CHECK_STR(zkl_status_state(&record, &hourly, 0), "idle", "a failed tick can prove done");
+	zkl_status_correct(&record, 0, 1, 0);
+	CHECK_STR(zkl_status_state(&record, &hourly, 0).name, "idle", "a failed tick can prove done");
 	start(&record, 3, HOUR);
-	zkl_status_correct(&record, HOUR);
+	zkl_status_correct(&record, HOUR, 1, 0);
 	report(&record, 3, "after the commit");
 	CHECK(record.failures == 0 && record.last_tick == HOUR, "also before its failure is reported");
 
 	record.mode = ZKL_JOB_NO_RETRY;
 	start(&record, 4, 2 * HOUR);
-	zkl_status_correct(&record, 2 * HOUR);
+	zkl_status_correct(&record, 2 * HOUR, 1, 0);
 	report(&record, 4, "lost");
-	zkl_status_correct(&record, 2 * HOUR);
+	zkl_status_correct(&record, 2 * HOUR, 1, 0);
 	CHECK_INT(record.failures, 1, "without retry, the progress proves no success");
 	start(&record, 5, 3 * HOUR);
 	report(&record, 5, NULL);
 	CHECK(record.failures == 0 && record.last_tick == 3 * HOUR && strcmp(record.error, "lost") == 0, "a success keeps the last error");
+}
+
+static bool
+fails_because(const ZklRecord *record, const ZklCalendar *calendar, int64_t now, const char *words)
+{
+	ZklJobState state = zkl_status_state(record, calendar, now);
+
+	return strcmp(state.name, "failing") == 0 && state.reason != NULL && strstr(state.reason, words) != NULL;
+}
+
+static void
+test_obstacles(void)
+{
+	ZklRecord	record;
+
+	(void) read_text("{\"mode\":\"retry\",\"schedule\":\"1 hour\",\"zone\":\"UTC\",\"timeout\":60000000}", &record);
+	CHECK(fails_because(NULL, NULL, 0, "invalid") && fails_because(&record, NULL, 0, "time zone"), "a job that cannot be read is failing");
+	record.last_tick = HOUR;
+	CHECK(zkl_status_state(&record, &hourly, 59 * MINUTE).reason == NULL, "clocks may differ by a minute");
+	CHECK(fails_because(&record, &hourly, 58 * MINUTE, "zk_tick_reset"), "a last tick beyond that names its repair");
+	record.mode = ZKL_JOB_TARGET;
+	CHECK(fails_because(&record, &hourly, 0, "zk_fence_once_reset"), "which depends on the mode");
+	record.last_tick = NONE;
+	record.skipped_to = HOUR;
+	CHECK(fails_because(&record, &hourly, 0, "zk_job_skip"), "so does a future skip");
+	record.skipped_to = NONE;
+	start(&record, 1, 0);
+	CHECK(zkl_status_state(&record, &hourly, MINUTE).reason == NULL && fails_because(&record, &hourly, 2 * MINUTE, "timeout"),
+		  "an attempt that outlasts its timeout is failing");
+}
+
+static void
+test_notes(void)
+{
+	ZklRecord	record;
+
+	(void) read_text("{\"mode\":\"target\",\"schedule\":\"1 hour\",\"zone\":\"UTC\"}", &record);
+	zkl_status_note_recurring(&record, "first", 0);
+	zkl_status_note_recurring(&record, "second", MINUTE - 1);
+	CHECK_STR(record.error, "first", "an error of the last minute stays");
+	zkl_status_note_recurring(&record, "third", MINUTE);
+	CHECK(strcmp(record.error, "third") == 0 && record.failures == 0, "an older one is replaced, and no attempt is counted");
+	zkl_status_note(&record, "wrong clock", 99 * HOUR);
+	zkl_status_note_recurring(&record, "fourth", MINUTE);
+	CHECK_STR(record.error, "fourth", "so is one from the future");
+
+	start(&record, 1, HOUR);
+	start(&record, 2, 2 * HOUR);
+	CHECK_INT(record.error_at, HOUR, "an unreported failure has the time of its start");
+	zkl_status_note(&record, "later", 3 * HOUR);
+	zkl_status_abandon(&record);
+	CHECK(strcmp(record.error, "later") == 0 && record.failures == 2, "and does not replace a later text");
+
+	/* Caller 1 has made these attempts, and caller 2 has another target. */
+	record.last_tick = HOUR;
+	CHECK(zkl_status_target_lacks(&record, 0) && !zkl_status_target_lacks(&record, HOUR), "a target can lack a finished tick");
+	zkl_status_note_lack(&record, 2, "lack", 3 * HOUR);
+	zkl_status_correct(&record, 2 * HOUR, 2, 3 * HOUR);
+	CHECK_INT(record.failures, 2, "another target then does not prove the failed tick done");
+	zkl_status_correct(&record, 2 * HOUR, 2, 4 * HOUR);
+	CHECK(record.failures == 0 && record.owner == 0, "unless the failing caller has stopped");
 }
 
 int
@@ -172,5 +233,7 @@ main(void)
 	test_format();
 	test_longest();
 	test_states();
+	test_obstacles();
+	test_notes();
 	return check_done();
 }

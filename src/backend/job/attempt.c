@@ -43,6 +43,7 @@ zkl_attempt_init(ZklAttempt *attempt, FunctionCallInfo fcinfo)
 	zkl_store_init(&attempt->store, lock, ZKL_STORE_REQUIRED);
 	attempt->name = text_to_cstring(PG_GETARG_TEXT_PP(0));
 	attempt->horizon = DT_NOEND;
+	attempt->lacked = DT_NOBEGIN;
 	zkl_copy_utf8(attempt->caller, sizeof(attempt->caller), zkl_server_name);
 }
 
@@ -70,6 +71,14 @@ zkl_attempt_hold(const ZklAttempt *attempt)
  * Choosing a tick
  * ------------------------------------------------------------------------
  */
+
+/* How the job record and the progress relate when they are read. */
+typedef enum Reading
+{
+	READING_STALE,				/* both can be slightly old */
+	READING_CURRENT,			/* the progress is not older than the record */
+	READING_SAME_SNAPSHOT		/* a target's progress can be older */
+} Reading;
 
 static void
 read_progress(ZklAttempt *attempt, bool may_be_stale)
@@ -163,12 +172,55 @@ plan_within_stored(ZklAttempt *attempt, const ZklCalendar *stored)
 				 errhint("Call zk_job_run_due, which uses the stored schedule and its first_at.")));
 }
 
+static char *
+describe_lack(const ZklAttempt *attempt)
+{
+	return psprintf("the target lacks the finished tick %s", timestamptz_to_str(attempt->lacked));
+}
+
+/* Reads the progress, and applies it to the job record in memory. */
+static void
+apply_progress(ZklAttempt *attempt, Reading reading)
+{
+	ZklRecord  *record = &attempt->store.record;
+	uint32		caller = zkl_turns_caller(attempt->caller);
+	TimestampTz now;
+
+	read_progress(attempt, reading == READING_STALE);
+	now = GetCurrentTimestamp();
+	if (OidIsValid(attempt->target) && zkl_status_target_lacks(record, attempt->progress.last))
+	{
+		if (reading == READING_CURRENT)
+			attempt->lacked = record->last_tick;
+		if (attempt->lacked != DT_NOBEGIN)
+			zkl_status_note_lack(record, caller, psprintf("%s: %s", attempt->caller, describe_lack(attempt)), now);
+	}
+	if (zkl_status_is_future(attempt->progress.unfinished, now))
+		zkl_status_note_recurring(record,
+								  "an unfinished tick is in the future; correct the clocks, and set a past tick with zk_tick_reset",
+								  now);
+	zkl_status_correct(record, attempt->progress.last, caller, now);
+}
+
+/* Warns once in a call. The job record must have been written. */
+static void
+warn_of_lack(ZklAttempt *attempt)
+{
+	if (attempt->lacked == DT_NOBEGIN || attempt->warned_of_lack)
+		return;
+	attempt->warned_of_lack = true;
+	ereport(WARNING,
+			(errmsg("the target of job \"%s\" lacks the finished tick %s", attempt->name, timestamptz_to_str(attempt->lacked)),
+			 errdetail("The open ticks that it lacks run again."),
+			 errhint("Unless the ticks were reset on purpose, check that all servers have the same target, and that it has not lost data.")));
+}
+
 /*
  * Continues after a read of the job record: reads the progress, corrects the record in memory and
  * makes the plan. Returns true if a tick may run.
  */
 static bool
-plan_with_record(ZklAttempt *attempt, bool may_be_stale)
+plan_with_record(ZklAttempt *attempt, Reading reading)
 {
 	ZklStore   *store = &attempt->store;
 	ZklRecord  *record = &store->record;
@@ -178,23 +230,19 @@ plan_with_record(ZklAttempt *attempt, bool may_be_stale)
 	zkl_store_require_valid(store);
 	if (attempt->uses_stored)
 		zkl_store_require_schedule(store);
-	if (!scheduled)
-		record->mode = attempt->mode;
-	else
+	if (scheduled)
 		(void) zkl_stored_calendar(record, store->name, ERROR, &stored);
 	if (attempt->uses_stored)
 	{
 		attempt->calendar = stored;
 		attempt->mode = record->mode;
 	}
-	check_mode(attempt);
+	if (scheduled)
+		check_mode(attempt);
 
 	/* The target of a paused job may be down for maintenance. */
 	if (!record->paused || !OidIsValid(attempt->target))
-	{
-		read_progress(attempt, may_be_stale);
-		zkl_status_correct(record, attempt->progress.last);
-	}
+		apply_progress(attempt, reading);
 	if (record->paused)
 	{
 		attempt->outcome = "paused";
@@ -204,6 +252,8 @@ plan_with_record(ZklAttempt *attempt, bool may_be_stale)
 		plan_within_stored(attempt, &stored);
 	else
 		make_plan(attempt, record->skipped_to);
+	if (!scheduled)
+		record->mode = attempt->mode;
 	return accept_plan(attempt);
 }
 
@@ -251,11 +301,11 @@ wait_behind_attempt(ZklAttempt *attempt)
  * they must begin to wait without an open tick.
  */
 static bool
-may_try_lock(ZklAttempt *attempt, bool may_be_stale)
+may_try_lock(ZklAttempt *attempt, Reading reading)
 {
 	const ZklRecord *record = &attempt->store.record;
 
-	if (plan_with_record(attempt, may_be_stale))
+	if (plan_with_record(attempt, reading))
 		return record->unreported || has_turn(attempt);
 	if (zkl_record_is_scheduled(record) && record->mode == ZKL_JOB_NO_RETRY && !record->paused &&
 		(record->unreported || record->failures > 0))
@@ -299,16 +349,17 @@ zkl_attempt_find_tick(ZklAttempt *attempt)
 		return true;
 	if (attempt->uses_stored && !zkl_record_is_scheduled(&store->record))
 		zkl_store_read(store);
-	found = may_try_lock(attempt, true);
+	found = may_try_lock(attempt, READING_STALE);
 	if (zkl_store_is_changed(store))
 	{
 		do
 		{
 			end_remote_snapshot(attempt);
 			zkl_store_read(store);
-			found = may_try_lock(attempt, false);
+			found = may_try_lock(attempt, READING_CURRENT);
 		} while (!zkl_store_write(store));
 	}
+	warn_of_lack(attempt);
 	refuse_off_schedule(attempt);
 	return found;
 }
@@ -319,7 +370,7 @@ note_busy(const ZklAttempt *attempt, ZklRecord *record)
 {
 	ZklTurnCall call = turn_call(attempt, record);
 
-	if (call.strict)
+	if (call.strict && record->tick == DT_NOBEGIN)
 		record->mode = attempt->mode;
 	if (!record->unreported || strcmp(record->caller, attempt->caller) != 0)
 		zkl_turns_busy(&record->turns, &call);
@@ -362,6 +413,7 @@ zkl_attempt_start(ZklAttempt *attempt)
 {
 	ZklStore   *store = &attempt->store;
 	ZklRecord  *record = &store->record;
+	Reading		reading = READING_CURRENT;
 	bool		starts;
 
 	attempt->started_at = zkl_now();
@@ -382,14 +434,15 @@ zkl_attempt_start(ZklAttempt *attempt)
 		if (attempt->started && record->token == attempt->token)
 			break;
 		attempt->started = false;
-		starts = plan_with_record(attempt, false);
+		starts = plan_with_record(attempt, reading);
+		reading = READING_SAME_SNAPSHOT;
 
 		/*
 		 * If the lock is certain now, no later holder has written what was
 		 * read.
 		 */
 		zkl_guard_check();
-		zkl_status_abandon(record, GetCurrentTimestamp());
+		zkl_status_abandon(record);
 		if (starts && has_turn(attempt))
 		{
 			ZklTurnCall call = turn_call(attempt, record);
@@ -403,6 +456,7 @@ zkl_attempt_start(ZklAttempt *attempt)
 	refuse_off_schedule(attempt);
 	if (attempt->started)
 		zkl_history_start(store->name, attempt->token, attempt->plan.tick, attempt->caller);
+	warn_of_lack(attempt);
 	return attempt->started;
 }
 
@@ -448,12 +502,15 @@ zkl_attempt_end(ZklAttempt *attempt, ZklEnding ending, const char *error)
 
 	if (hold != NULL)
 		zkl_entry_limit_time(hold->entryno, 0, 0);
+	report.caller = zkl_turns_caller(attempt->caller);
 	report.duration = Max(zkl_now() - attempt->started_at, 1);
 	report.tick_is_over = ending == ZKL_ENDING_DONE || (attempt->mode == ZKL_JOB_NO_RETRY && attempt->claim != NULL);
 	if (error != NULL)
 	{
 		char	   *text = psprintf("%s: %s", attempt->caller, zkl_guess_utf8(error));
 
+		if (attempt->lacked != DT_NOBEGIN)
+			text = psprintf("%s; %s", text, describe_lack(attempt));
 		text[pg_encoding_mbcliplen(PG_UTF8, text, (int) strlen(text), ZKL_ERROR_SIZE - 1)] = '\0';
 		report.error = text;
 	}

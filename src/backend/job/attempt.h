@@ -46,6 +46,9 @@ typedef struct ZklAttempt
 	ZklPlan		plan;			/* made from that */
 	TimestampTz planned_at;
 	const char *outcome;
+	TimestampTz lacked;			/* a finished tick that the target lacks, or
+								 * DT_NOBEGIN */
+	bool		warned_of_lack;
 
 	int64		token;			/* of the lock; 0 = not acquired */
 	bool		started;		/* and has not ended */

@@ -323,7 +323,7 @@ zkl_job_skip(PG_FUNCTION_ARGS)
 		zkl_store_require_schedule(store);
 		(void) zkl_stored_calendar(record, store->name, ERROR, &calendar);
 		if (record->unreported && !zkl_store_attempt_holds_lock(store))
-			zkl_status_abandon(record, GetCurrentTimestamp());
+			zkl_status_abandon(record);
 
 		/*
 		 * To repeat or undo a skip does not excuse the failure of a later

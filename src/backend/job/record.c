@@ -77,6 +77,7 @@ static const Key keys[] = {
 	{"turns", TYPE_TURNS, AT(turns), 0},
 	{"until", TYPE_INSTANT, AT(turns.deadline), 0},
 	{"busy", TYPE_INSTANT, AT(turns.tick), 0},
+	{"owner", TYPE_NUMBER, AT(owner), UINT32_MAX},
 	{"error", TYPE_TEXT, AT(error), ZKL_ERROR_SIZE} /* must be last */
 };
 

@@ -66,9 +66,16 @@ typedef struct ZklRecord
 	int64_t		duration;		/* microseconds; 0 = not known */
 
 	int64_t		failures;		/* since the last success or skip */
-	int64_t		error_token;	/* of the attempt that "error" describes */
+	int64_t		error_token;	/* of the attempt that "error" describes; 0 =
+								 * it describes none */
 	int64_t		error_at;
 	char		error[ZKL_ERROR_SIZE];
+
+	/*
+	 * After a target has lacked a finished tick, the hash of the caller whose
+	 * success ends the failures. 0 = that of any caller does.
+	 */
+	int64_t		owner;
 
 	ZklTurns	turns;
 	char		unknown[ZKL_RECORD_UNKNOWN + 1];	/* JSON members, each

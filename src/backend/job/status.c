@@ -12,37 +12,64 @@
 #include <stdio.h>
 
 #define OVERDUE_AFTER	(600 * ZKL_CALENDAR_SECOND)
+#define NOTE_PERIOD		(60 * ZKL_CALENDAR_SECOND)
+#define CLOCK_TOLERANCE	(60 * ZKL_CALENDAR_SECOND)
 
-/* In mode "no retry", a tick is recorded before its work, so the progress proves nothing. */
+/* An attempt that has timed out releases its lock well within this time. */
+#define TIMEOUT_GRACE	(5 * ZKL_CALENDAR_SECOND)
+
+static int64_t
+later(int64_t a, int64_t b)
+{
+	return a > b ? a : b;
+}
+
+/*
+ * In mode "no retry", a tick is recorded before its work, so the progress proves nothing. A tick
+ * before first_at can be from that mode too.
+ */
 static bool
 attempt_is_proven_done(const ZklRecord *record)
 {
-	return record->mode != ZKL_JOB_NO_RETRY && record->token != 0 && record->tick <= record->last_tick;
+	return record->mode != ZKL_JOB_NO_RETRY && record->token != 0 && record->tick <= record->last_tick &&
+		record->tick >= record->first_at;
+}
+
+/* Do the failures belong to another caller? One that has stopped failing has no claim to them. */
+static bool
+has_other_owner(const ZklRecord *record, uint32_t caller, int64_t now)
+{
+	return record->owner != 0 && record->owner != caller &&
+		(record->unreported || (record->failures > 0 && record->error_at > now - 2 * ZKL_TURNS_PATIENCE));
 }
 
 static void
-note_success(ZklRecord *record)
+note_success(ZklRecord *record, uint32_t caller, int64_t now)
 {
 	record->unreported = false;
-	record->failures = 0;
+	if (!has_other_owner(record, caller, now))
+		record->failures = record->owner = 0;
 	zkl_turns_success(&record->turns, !zkl_record_is_scheduled(record));
 }
 
 static void
-note_failure(ZklRecord *record, int64_t now)
+count_failure(ZklRecord *record)
 {
 	record->failures += record->unreported;
 	record->unreported = false;
-	record->error_token = record->token;
-	record->error_at = now;
 }
 
+/* The end of the attempt is unknown, so the error has the time of its start. A later text stays. */
 void
-zkl_status_abandon(ZklRecord *record, int64_t now)
+zkl_status_abandon(ZklRecord *record)
 {
 	if (!record->unreported)
 		return;
-	note_failure(record, now);
+	count_failure(record);
+	if (record->error_token == 0 && record->error_at > record->started_at)
+		return;
+	record->error_token = record->token;
+	record->error_at = record->started_at;
 	snprintf(record->error, sizeof(record->error), "%s: the attempt ended without a report", record->caller);
 }
 
@@ -67,11 +94,14 @@ zkl_status_report(ZklRecord *record, const ZklReport *report)
 		if (report->tick_is_over)
 			record->last_tick = record->tick;
 		if (report->ending == ZKL_ENDING_FAILED)
-			note_failure(record, report->now);
+		{
+			count_failure(record);
+			record->error_token = record->token;
+		}
 		else if (report->ending == ZKL_ENDING_VOID)
 			record->unreported = false;
 		else
-			note_success(record);
+			note_success(record, report->caller, report->now);
 	}
 
 	/* This also replaces the text of zkl_status_abandon(). */
@@ -83,17 +113,67 @@ zkl_status_report(ZklRecord *record, const ZklReport *report)
 }
 
 void
-zkl_status_correct(ZklRecord *record, int64_t last_tick)
+zkl_status_note(ZklRecord *record, const char *text, int64_t now)
+{
+	snprintf(record->error, sizeof(record->error), "%s", text);
+	record->error_token = 0;
+	record->error_at = now;
+}
+
+void
+zkl_status_note_recurring(ZklRecord *record, const char *text, int64_t now)
+{
+	if (record->error_at <= now - NOTE_PERIOD || zkl_status_is_future(record->error_at, now))
+		zkl_status_note(record, text, now);
+}
+
+/* A last tick up to the floor can be from another mode. */
+bool
+zkl_status_target_lacks(const ZklRecord *record, int64_t last_tick)
+{
+	return record->mode == ZKL_JOB_TARGET && record->last_tick > later(last_tick, zkl_status_floor(record));
+}
+
+void
+zkl_status_note_lack(ZklRecord *record, uint32_t caller, const char *text, int64_t now)
+{
+	if (record->failures == 0)
+		record->owner = caller;
+	else if (record->owner == 0)
+		record->owner = zkl_turns_caller(record->caller);
+	zkl_status_note(record, text, now);
+}
+
+void
+zkl_status_correct(ZklRecord *record, int64_t last_tick, uint32_t caller, int64_t now)
 {
 	record->last_tick = last_tick;
-	if ((record->unreported || record->failures > 0) && attempt_is_proven_done(record))
-		note_success(record);
+	if ((record->unreported || record->failures > 0) && attempt_is_proven_done(record) && !has_other_owner(record, caller, now))
+		note_success(record, caller, now);
+}
+
+int64_t
+zkl_status_started(const ZklRecord *record)
+{
+	return later(record->last_tick, record->tick);
+}
+
+int64_t
+zkl_status_floor(const ZklRecord *record)
+{
+	return record->first_at == ZKL_CALENDAR_NONE ? record->skipped_to : later(record->skipped_to, record->first_at - 1);
+}
+
+bool
+zkl_status_is_future(int64_t instant, int64_t now)
+{
+	return instant > now + CLOCK_TOLERANCE;
 }
 
 int64_t
 zkl_status_position(const ZklRecord *record)
 {
-	return record->last_tick > record->skipped_to ? record->last_tick : record->skipped_to;
+	return later(record->last_tick, record->skipped_to);
 }
 
 int64_t
@@ -115,19 +195,52 @@ zkl_status_is_off_schedule(const ZklRecord *record, const ZklCalendar *calendar)
 	return zkl_calendar_plan(calendar, &progress, false, ZKL_CALENDAR_NONE, ZKL_CALENDAR_NONE).verdict == ZKL_VERDICT_OFF_SCHEDULE;
 }
 
-const char *
-zkl_status_state(const ZklRecord *record, const ZklCalendar *calendar, int64_t now)
+/* Returns why the job cannot make progress although no attempt may have failed, or NULL. */
+static const char *
+find_obstacle(const ZklRecord *record, const ZklCalendar *calendar, int64_t now)
 {
-	int64_t		waiting;
+	if (zkl_record_is_scheduled(record) && calendar == NULL)
+		return "the time zone is unknown on this server; install the same time zone data on all servers";
+	if (zkl_status_is_future(record->last_tick, now))
+		return record->mode == ZKL_JOB_TARGET ?
+			"the last tick is in the future; correct the clocks, and set a past tick with zk_fence_once_reset in the target" :
+			"the last tick is in the future; correct the clocks, and set a past tick with zk_tick_reset";
+	if (zkl_status_is_future(record->skipped_to, now))
+		return "ticks are skipped up to a future time; correct the clocks, and call zk_job_skip with a past time";
+	if (calendar != NULL && zkl_status_is_off_schedule(record, calendar))
+		return "the last tick is not in the schedule; reset it to a tick, or skip it";
+	if (record->unreported && record->timeout > 0 && now - record->started_at > record->timeout + TIMEOUT_GRACE)
+		return "the attempt is past its timeout and keeps the lock; check whether its commit waits for a synchronous standby";
+	return NULL;
+}
 
-	if (record->paused)
-		return "paused";
-	if (record->failures > 0 || zkl_status_is_off_schedule(record, calendar))
-		return "failing";
-	waiting = zkl_calendar_next(calendar, zkl_status_position(record));
+static bool
+is_overdue(const ZklRecord *record, const ZklCalendar *calendar, int64_t now)
+{
+	int64_t		waiting = zkl_calendar_next(calendar, zkl_status_position(record));
+
 	if (record->unreported && waiting == record->tick)
 		waiting = zkl_calendar_next(calendar, waiting);
-	if (waiting <= now - OVERDUE_AFTER)
-		return "overdue";
-	return record->unreported ? "running" : "idle";
+	return waiting <= now - OVERDUE_AFTER;
+}
+
+ZklJobState
+zkl_status_state(const ZklRecord *record, const ZklCalendar *calendar, int64_t now)
+{
+	ZklJobState state = {"failing", "the job record is invalid; remove it with zk_job_unschedule"};
+
+	if (record == NULL)
+		return state;
+	state.reason = find_obstacle(record, calendar, now);
+	if (!zkl_record_is_scheduled(record))
+		state.name = "";
+	else if (record->paused)
+		state.name = "paused";
+	else if (record->failures > 0 || state.reason != NULL)
+		state.name = "failing";
+	else if (is_overdue(record, calendar, now))
+		state.name = "overdue";
+	else
+		state.name = record->unreported ? "running" : "idle";
+	return state;
 }

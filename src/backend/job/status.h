@@ -29,19 +29,51 @@ typedef struct ZklReport
 	bool		tick_is_over;	/* the progress has it, so it will not run
 								 * again */
 	int64_t		token;
+	uint32_t	caller;
 	int64_t		duration;
 	int64_t		now;
 	const char *error;			/* for ZKL_ENDING_FAILED */
 } ZklReport;
 
+/* The columns "state" and "last_error" of zk_jobs. */
+typedef struct ZklJobState
+{
+	const char *name;			/* "" without a schedule */
+	const char *reason;			/* NULL unless it replaces the recorded error */
+} ZklJobState;
+
 /* Counts an unreported attempt as failed. The caller knows that its lock is gone. */
-extern void zkl_status_abandon(ZklRecord *record, int64_t now);
+extern void zkl_status_abandon(ZklRecord *record);
 
 extern void zkl_status_start(ZklRecord *record, const ZklTurnCall *call, const char *caller, int64_t token);
 extern void zkl_status_report(ZklRecord *record, const ZklReport *report);
 
-/* Applies the job's progress, which must have been read after the record. */
-extern void zkl_status_correct(ZklRecord *record, int64_t last_tick);
+/* Replaces the error with a text that belongs to no attempt. */
+extern void zkl_status_note(ZklRecord *record, const char *text, int64_t now);
+
+/* The same for a text that can recur with every call. An error of the last minute stays. */
+extern void zkl_status_note_recurring(ZklRecord *record, const char *text, int64_t now);
+
+/* Does a target with this progress lack a tick that the record has as finished? */
+extern bool zkl_status_target_lacks(const ZklRecord *record, int64_t last_tick);
+
+/*
+ * Notes that this caller's target does. The callers may have different targets, so the success of
+ * one no longer ends the failures of another.
+ */
+extern void zkl_status_note_lack(ZklRecord *record, uint32_t caller, const char *text, int64_t now);
+
+/* Applies the job's progress, which the caller must have read after the record. */
+extern void zkl_status_correct(ZklRecord *record, int64_t last_tick, uint32_t caller, int64_t now);
+
+/* Returns the latest tick that has started as far as the record knows, or ZKL_CALENDAR_NONE. */
+extern int64_t zkl_status_started(const ZklRecord *record);
+
+/* Returns the instant up to which first_at or a skip excludes all ticks, or ZKL_CALENDAR_NONE. */
+extern int64_t zkl_status_floor(const ZklRecord *record);
+
+/* Is the instant further ahead than the clocks of two servers may differ? */
+extern bool zkl_status_is_future(int64_t instant, int64_t now);
 
 /* Returns the instant after which the remaining ticks begin, or ZKL_CALENDAR_NONE. */
 extern int64_t zkl_status_position(const ZklRecord *record);
@@ -52,7 +84,10 @@ extern int64_t zkl_status_next_tick(const ZklRecord *record, const ZklCalendar *
 /* Is the last tick outside the schedule? Every call then fails before it starts an attempt. */
 extern bool zkl_status_is_off_schedule(const ZklRecord *record, const ZklCalendar *calendar);
 
-/* Returns the column "state" of zk_jobs, for a job with a schedule. */
-extern const char *zkl_status_state(const ZklRecord *record, const ZklCalendar *calendar, int64_t now);
+/*
+ * Returns the state of a job. "record" is NULL if it is invalid. "calendar" is NULL if the job has no
+ * schedule, or this server lacks its time zone.
+ */
+extern ZklJobState zkl_status_state(const ZklRecord *record, const ZklCalendar *calendar, int64_t now);
 
 #endif							/* ZKL_STATUS_H */

@@ -48,7 +48,7 @@ check_attempt(ZklStore *store)
 
 		zkl_store_read(store);
 		if (record->token == token)
-			zkl_status_abandon(record, record->started_at);
+			zkl_status_abandon(record);
 	}
 }
 
@@ -79,41 +79,22 @@ put_job(FunctionCallInfo fcinfo, ZklStore *store)
 {
 	ZklRecord  *record = &store->record;
 	TimestampTz now = GetCurrentTimestamp();
-	TimestampTz next_tick = DT_NOBEGIN;
-	const char *state = "";
-	ZklRow		row = {.n = 0};
 	ZklCalendar calendar;
-
-	/* A job that this server cannot run must raise an alert. */
-	if (store->invalid)
-	{
-		state = "failing";
-		strlcpy(record->error, "the job record is invalid; remove it with zk_job_unschedule", sizeof(record->error));
-	}
-	else if (zkl_record_is_scheduled(record) && !zkl_stored_calendar(record, store->name, WARNING, &calendar))
-		state = record->paused ? "paused" : "failing";
-	else if (zkl_record_is_scheduled(record))
-	{
-		state = zkl_status_state(record, &calendar, now);
-		next_tick = zkl_status_next_tick(record, &calendar, now);
-		if (zkl_status_is_off_schedule(record, &calendar))
-		{
-			strlcpy(record->error, "the last tick is not in the schedule; reset it to a tick, or skip it", sizeof(record->error));
-			record->error_at = DT_NOBEGIN;
-		}
-	}
+	bool		has_calendar = zkl_record_is_scheduled(record) && zkl_stored_calendar(record, store->name, WARNING, &calendar);
+	ZklJobState state = zkl_status_state(store->invalid ? NULL : record, has_calendar ? &calendar : NULL, now);
+	ZklRow		row = {.n = 0};
 
 	zkl_row_put_lock_name(&row, store->name);
-	zkl_row_put_text(&row, state);
+	zkl_row_put_text(&row, state.name);
 	put_instant(&row, record->last_tick);
-	put_instant(&row, next_tick);
+	put_instant(&row, has_calendar ? zkl_status_next_tick(record, &calendar, now) : DT_NOBEGIN);
 	put_instant(&row, record->unreported ? record->tick : DT_NOBEGIN);
 	zkl_row_put_text(&row, record->caller);
 	put_instant(&row, record->started_at);
 	put_duration(&row, record->duration);
 	zkl_row_put(&row, Int32GetDatum((int32) Min(record->failures, PG_INT32_MAX)));
-	zkl_row_put_text(&row, record->error);
-	put_instant(&row, record->error_at);
+	zkl_row_put_text(&row, state.reason != NULL ? state.reason : record->error);
+	put_instant(&row, state.reason != NULL ? DT_NOBEGIN : record->error_at);
 	zkl_row_put_text(&row, record->schedule);
 	zkl_row_put_text(&row, record->zone);
 	zkl_row_put_text(&row, store->invalid ? "" : zkl_job_modes[record->mode]);
