@@ -16,7 +16,6 @@
 #include "postgres.h"
 
 #include "executor/spi.h"
-#include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "storage/lwlock.h"
 #include "utils/builtins.h"
@@ -506,14 +505,9 @@ zkl_attempt_end(ZklAttempt *attempt, ZklEnding ending, const char *error)
 	report.duration = Max(zkl_now() - attempt->started_at, 1);
 	report.tick_is_over = ending == ZKL_ENDING_DONE || (attempt->mode == ZKL_JOB_NO_RETRY && attempt->claim != NULL);
 	if (error != NULL)
-	{
-		char	   *text = psprintf("%s: %s", attempt->caller, zkl_guess_utf8(error));
-
-		if (attempt->lacked != DT_NOBEGIN)
-			text = psprintf("%s; %s", text, describe_lack(attempt));
-		text[pg_encoding_mbcliplen(PG_UTF8, text, (int) strlen(text), ZKL_ERROR_SIZE - 1)] = '\0';
-		report.error = text;
-	}
+		report.error = psprintf("%s: %s", attempt->caller, zkl_guess_utf8(error));
+	if (error != NULL && attempt->lacked != DT_NOBEGIN)
+		report.error = psprintf("%s; %s", report.error, describe_lack(attempt));
 	attempt->started = false;
 	zkl_history_end(attempt->store.name, attempt->token, ending, error);
 
@@ -568,7 +562,7 @@ zkl_attempt_release(const ZklAttempt *attempt)
 	zkl_pending_let_go();
 }
 
-void
+bool
 zkl_attempt_abort(ZklAttempt *attempt, const ErrorData *error, const char *remark)
 {
 	const ZklHold *hold = zkl_attempt_hold(attempt);
@@ -580,7 +574,7 @@ zkl_attempt_abort(ZklAttempt *attempt, const ErrorData *error, const char *remar
 	text = attempt->started ? describe_error(attempt, error) : NULL;
 	zkl_attempt_release(attempt);
 	if (text == NULL)
-		return;
+		return false;
 
 	/*
 	 * The report precedes the abort, so that a client that sees the error
@@ -591,4 +585,5 @@ zkl_attempt_abort(ZklAttempt *attempt, const ErrorData *error, const char *remar
 	LWLockReleaseAll();
 	zkl_attempt_end(attempt, ZKL_ENDING_FAILED, remark != NULL ? psprintf("%s; %s", text, remark) : text);
 	RESUME_INTERRUPTS();
+	return true;
 }

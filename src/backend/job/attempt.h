@@ -105,8 +105,8 @@ extern void zkl_attempt_release(const ZklAttempt *attempt);
 /*
  * For PG_CATCH, after FlushErrorState(). Releases the lock at once, and ends the attempt as
  * failed. "remark", unless NULL, is added to the error's text. The caller must throw the error
- * again, so that the transaction aborts.
+ * again, so that the transaction aborts. Returns false if no attempt had started.
  */
-extern void zkl_attempt_abort(ZklAttempt *attempt, const ErrorData *error, const char *remark);
+extern bool zkl_attempt_abort(ZklAttempt *attempt, const ErrorData *error, const char *remark);
 
 #endif							/* ZKL_ATTEMPT_H */

@@ -22,6 +22,7 @@
 #include "backend/functions.h"
 #include "backend/guard/guard.h"
 #include "backend/job/attempt.h"
+#include "backend/job/early_error.h"
 #include "backend/lock/acquire.h"
 #include "backend/messages.h"
 #include "backend/preconditions.h"
@@ -104,8 +105,21 @@ abort_attempt(ZklAttempt *attempt, MemoryContext context, const char *remark)
 	MemoryContextSwitchTo(context);
 	error = CopyErrorData();
 	FlushErrorState();			/* see zkl_has_written() */
-	zkl_attempt_abort(attempt, error, remark);
+	if (!zkl_attempt_abort(attempt, error, remark))
+		zkl_early_error_record(attempt, error);
 	ReThrowError(error);
+}
+
+static void
+check_call(FunctionCallInfo fcinfo, void *arg)
+{
+	ZklAttempt *attempt = arg;
+
+	if (!PG_ARGISNULL(1))
+		set_caller(attempt, fcinfo);
+	zkl_refuse_backend_level();
+	zkl_guard_check();
+	zkl_attempt_refuse_holder(attempt, "Call zk_job_end first, and end a transaction that has written.");
 }
 
 /* Returns a client in a new child of the current memory context. */
@@ -121,11 +135,7 @@ begin(FunctionCallInfo fcinfo)
 	zkl_attempt_init(attempt, fcinfo);
 	attempt->uses_stored = attempt->is_client = true;
 	attempt->outcome = "standby";
-	if (!PG_ARGISNULL(1))
-		set_caller(attempt, fcinfo);
-	zkl_refuse_backend_level();
-	zkl_guard_check();
-	zkl_attempt_refuse_holder(attempt, "Call zk_job_end first, and end a transaction that has written.");
+	zkl_early_error_check(attempt, check_call, fcinfo, attempt);
 	PG_TRY();
 	{
 		if (RecoveryInProgress() || !take_tick(attempt))

@@ -32,6 +32,7 @@
 #include "backend/functions.h"
 #include "backend/job/attempt.h"
 #include "backend/job/command.h"
+#include "backend/job/early_error.h"
 #include "backend/job/mistakes.h"
 #include "backend/job/present.h"
 #include "backend/job/schedule.h"
@@ -84,7 +85,6 @@ new_run(FunctionCallInfo fcinfo, const char *procedure)
 
 	zkl_refuse_wrong_process();
 	zkl_attempt_init(&run->attempt, fcinfo);
-	zkl_require_argument(fcinfo, ARG_COMMAND, "command");
 	run->procedure = procedure;
 	run->refused = run->done = DT_NOBEGIN;
 	return run;
@@ -262,9 +262,9 @@ run_round(Run *run)
 
 	CHECK_FOR_INTERRUPTS();
 	(void) SPI_connect_ext(SPI_OPT_NONATOMIC);
-	zkl_procedure_commit_as_caller(run->procedure);
 	PG_TRY();
 	{
+		zkl_procedure_commit_as_caller(run->procedure);
 		if (zkl_attempt_find_tick(attempt))
 		{
 			zkl_session_reset(run->session);
@@ -280,7 +280,8 @@ run_round(Run *run)
 		MemoryContextSwitchTo(context);
 		error = CopyErrorData();
 		FlushErrorState();		/* see zkl_has_written() */
-		zkl_attempt_abort(attempt, error, NULL);
+		if (!zkl_attempt_abort(attempt, error, NULL))
+			zkl_early_error_record(attempt, error);
 		zkl_session_abort_tick(run->session);
 		ReThrowError(error);
 	}
@@ -289,13 +290,40 @@ run_round(Run *run)
 	return more;
 }
 
-/* Runs the open ticks for the CALL of a procedure, and returns its result: outcome and tick. */
-static Datum
-run_ticks(Run *run, FunctionCallInfo fcinfo, int target_argno)
+/* Reads the schedule and the mode from the arguments of zk_job_run. */
+static void
+read_schedule(FunctionCallInfo fcinfo, ZklAttempt *attempt)
 {
-	ZklAttempt *attempt = &run->attempt;
-	ZklRow		row = {.n = 0};
+	const char *time_zone;
 
+	zkl_require_argument(fcinfo, ARG_EVERY, "every");
+	zkl_require_argument(fcinfo, ARG_FIRST_AT, "first_at");
+	zkl_require_argument(fcinfo, ARG_TIME_ZONE, "time_zone");
+	zkl_require_argument(fcinfo, ARG_RETRY, "retry");
+	time_zone = text_to_cstring(PG_GETARG_TEXT_PP(ARG_TIME_ZONE));
+	zkl_refuse_cron_expression(fcinfo, ARG_EVERY);
+	attempt->calendar = zkl_schedule_calendar(PG_GETARG_INTERVAL_P(ARG_EVERY), PG_GETARG_TIMESTAMP(ARG_FIRST_AT), time_zone,
+											  PG_ARGISNULL(ARG_MAX_DELAY) ? NULL : PG_GETARG_INTERVAL_P(ARG_MAX_DELAY));
+	zkl_refuse_moving_start(fcinfo, ARG_FIRST_AT, &attempt->calendar);
+	zkl_warn_about_offset(fcinfo, ARG_FIRST_AT, &attempt->calendar, time_zone);
+	if (!PG_ARGISNULL(ARG_TARGET) && !PG_GETARG_BOOL(ARG_RETRY))
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("retry cannot be false for a job with a target"),
+				 errdetail("A failed run leaves no record in the target, so its tick is tried again.")));
+	attempt->mode = !PG_ARGISNULL(ARG_TARGET) ? ZKL_JOB_TARGET : PG_GETARG_BOOL(ARG_RETRY) ? ZKL_JOB_RETRY : ZKL_JOB_NO_RETRY;
+}
+
+static void
+check_call(FunctionCallInfo fcinfo, void *arg)
+{
+	Run		   *run = arg;
+	ZklAttempt *attempt = &run->attempt;
+	int			target_argno = attempt->uses_stored ? ARG_DUE_TARGET : ARG_TARGET;
+
+	zkl_require_argument(fcinfo, ARG_COMMAND, "command");
+	if (!attempt->uses_stored)
+		read_schedule(fcinfo, attempt);
 	if (!PG_ARGISNULL(target_argno))
 	{
 		attempt->target = PG_GETARG_OID(target_argno);
@@ -305,7 +333,16 @@ run_ticks(Run *run, FunctionCallInfo fcinfo, int target_argno)
 									 !OidIsValid(attempt->target));
 	zkl_procedure_check_commit(fcinfo, run->procedure, NULL);
 	zkl_attempt_refuse_holder(attempt, psprintf("%s acquires and releases that lock itself.", run->procedure));
+}
 
+/* Runs the open ticks for the CALL of a procedure, and returns its result: outcome and tick. */
+static Datum
+run_ticks(Run *run, FunctionCallInfo fcinfo)
+{
+	ZklAttempt *attempt = &run->attempt;
+	ZklRow		row = {.n = 0};
+
+	zkl_early_error_check(attempt, check_call, fcinfo, run);
 	run->session = zkl_session_create();
 	if (RecoveryInProgress())
 		attempt->outcome = "standby";
@@ -331,27 +368,7 @@ run_ticks(Run *run, FunctionCallInfo fcinfo, int target_argno)
 Datum
 zkl_job_run(PG_FUNCTION_ARGS)
 {
-	Run		   *run = new_run(fcinfo, "zk_job_run");
-	ZklAttempt *attempt = &run->attempt;
-	const char *time_zone;
-
-	zkl_require_argument(fcinfo, ARG_EVERY, "every");
-	zkl_require_argument(fcinfo, ARG_FIRST_AT, "first_at");
-	zkl_require_argument(fcinfo, ARG_TIME_ZONE, "time_zone");
-	zkl_require_argument(fcinfo, ARG_RETRY, "retry");
-	time_zone = text_to_cstring(PG_GETARG_TEXT_PP(ARG_TIME_ZONE));
-	zkl_refuse_cron_expression(fcinfo, ARG_EVERY);
-	attempt->calendar = zkl_schedule_calendar(PG_GETARG_INTERVAL_P(ARG_EVERY), PG_GETARG_TIMESTAMP(ARG_FIRST_AT), time_zone,
-											  PG_ARGISNULL(ARG_MAX_DELAY) ? NULL : PG_GETARG_INTERVAL_P(ARG_MAX_DELAY));
-	zkl_refuse_moving_start(fcinfo, ARG_FIRST_AT, &attempt->calendar);
-	zkl_warn_about_offset(fcinfo, ARG_FIRST_AT, &attempt->calendar, time_zone);
-	if (!PG_ARGISNULL(ARG_TARGET) && !PG_GETARG_BOOL(ARG_RETRY))
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("retry cannot be false for a job with a target"),
-				 errdetail("A failed run leaves no record in the target, so its tick is tried again.")));
-	attempt->mode = !PG_ARGISNULL(ARG_TARGET) ? ZKL_JOB_TARGET : PG_GETARG_BOOL(ARG_RETRY) ? ZKL_JOB_RETRY : ZKL_JOB_NO_RETRY;
-	return run_ticks(run, fcinfo, ARG_TARGET);
+	return run_ticks(new_run(fcinfo, "zk_job_run"), fcinfo);
 }
 
 /* zk_job_run_due(name text, command text, target regclass, INOUT outcome text, INOUT tick timestamptz) */
@@ -361,5 +378,5 @@ zkl_job_run_due(PG_FUNCTION_ARGS)
 	Run		   *run = new_run(fcinfo, "zk_job_run_due");
 
 	run->attempt.uses_stored = true;
-	return run_ticks(run, fcinfo, ARG_DUE_TARGET);
+	return run_ticks(run, fcinfo);
 }

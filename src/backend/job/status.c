@@ -10,6 +10,7 @@
 #include "backend/job/status.h"
 
 #include <stdio.h>
+#include <string.h>
 
 #define OVERDUE_AFTER	(600 * ZKL_CALENDAR_SECOND)
 #define NOTE_PERIOD		(60 * ZKL_CALENDAR_SECOND)
@@ -22,6 +23,17 @@ static int64_t
 later(int64_t a, int64_t b)
 {
 	return a > b ? a : b;
+}
+
+/* Cuts the text between two characters. */
+static void
+set_error(ZklRecord *record, const char *text)
+{
+	size_t		len = strnlen(text, sizeof(record->error) - 1);
+
+	while (len > 0 && (text[len] & 0xC0) == 0x80)
+		len--;
+	snprintf(record->error, sizeof(record->error), "%.*s", (int) len, text);
 }
 
 /*
@@ -107,7 +119,7 @@ zkl_status_report(ZklRecord *record, const ZklReport *report)
 	/* This also replaces the text of zkl_status_abandon(). */
 	if (report->ending == ZKL_ENDING_FAILED && report->token == record->error_token)
 	{
-		snprintf(record->error, sizeof(record->error), "%s", report->error);
+		set_error(record, report->error);
 		record->error_at = report->now;
 	}
 }
@@ -115,7 +127,7 @@ zkl_status_report(ZklRecord *record, const ZklReport *report)
 void
 zkl_status_note(ZklRecord *record, const char *text, int64_t now)
 {
-	snprintf(record->error, sizeof(record->error), "%s", text);
+	set_error(record, text);
 	record->error_token = 0;
 	record->error_at = now;
 }

@@ -1,0 +1,91 @@
+/*-------------------------------------------------------------------------
+ *
+ * early_error.c
+ *	  Record an error that precedes an attempt, so that zk_jobs shows it.
+ *
+ * A server with a wrong password or a syntax error never starts an attempt. While another server
+ * does the work, its error is the only sign of that. It does not count as a failure.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/xact.h"
+#include "miscadmin.h"
+#include "storage/lwlock.h"
+#include "storage/proc.h"
+#include "utils/timestamp.h"
+
+#include "backend/job/early_error.h"
+#include "common/encoding.h"
+#include "common/errors.h"
+
+/* Returns how long the recording may take, in ms, or 0 if the error is not to be recorded. */
+static int
+time_for(const ZklAttempt *attempt, const ErrorData *error)
+{
+	/* A missing coordinator has its own alert, and zk_jobs derives the other. */
+	if (error->sqlerrcode == ZKL_ERRCODE_COORDINATOR_UNAVAILABLE ||
+		(attempt->uses_stored && attempt->plan.verdict == ZKL_VERDICT_OFF_SCHEDULE))
+		return 0;
+	if (error->sqlerrcode != ERRCODE_QUERY_CANCELED)
+		return ZKL_STORE_TIMEOUT_MS;
+
+	/* A cancel is no fault of the job, but a silent target ends in a timeout. */
+	if (StatementTimeout > 0 &&
+		TimestampDifferenceExceeds(GetCurrentStatementStartTimestamp(), GetCurrentTimestamp(), StatementTimeout))
+		return ZKL_STORE_GRACE_MS;
+	return 0;
+}
+
+/* As in zkl_attempt_abort(), a second error would hide the first one. */
+void
+zkl_early_error_record(const ZklAttempt *attempt, const ErrorData *error)
+{
+	int			limit = time_for(attempt, error);
+	ZklStore	store;
+	char	   *text;
+
+	if (limit == 0)
+		return;
+	HOLD_INTERRUPTS();
+	LWLockReleaseAll();
+	text = psprintf("%s: %s: %s", attempt->caller, unpack_sql_state(error->sqlerrcode),
+					zkl_guess_utf8(error->message != NULL ? error->message : ""));
+
+	/* postgres_fdw has the reason why it could not connect only there. */
+	if (error->sqlerrcode == ERRCODE_SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION && error->detail != NULL)
+		text = psprintf("%s: %s", text, zkl_guess_utf8(error->detail));
+	zkl_store_init_brief(&store, attempt->store.name, limit, 0);
+	do
+	{
+		zkl_store_read(&store);
+		if (store.exists)
+			zkl_status_note_recurring(&store.record, text, GetCurrentTimestamp());
+	} while (!zkl_store_write(&store));
+	RESUME_INTERRUPTS();
+}
+
+void
+zkl_early_error_check(const ZklAttempt *attempt, void (*check) (FunctionCallInfo, void *), FunctionCallInfo fcinfo, void *arg)
+{
+	MemoryContext context = CurrentMemoryContext;
+
+	PG_TRY();
+	{
+		check(fcinfo, arg);
+	}
+	PG_CATCH();
+	{
+		ErrorData  *error;
+
+		MemoryContextSwitchTo(context);
+		error = CopyErrorData();
+		FlushErrorState();
+		zkl_early_error_record(attempt, error);
+		ReThrowError(error);
+	}
+	PG_END_TRY();
+}
