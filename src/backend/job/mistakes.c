@@ -15,12 +15,14 @@
 #include "access/xact.h"
 #include "parser/parser.h"
 #include "utils/builtins.h"
+#include "utils/datetime.h"
 #include "utils/fmgroids.h"
 #include "utils/guc.h"
 #include "utils/timestamp.h"
 
 #include "backend/guard/guard.h"
 #include "backend/job/mistakes.h"
+#include "backend/job/schedule.h"
 #include "common/compat.h"
 
 /* Returns the string of a raw argument, such as name => type 'string', if it is at this location. */
@@ -100,6 +102,85 @@ zkl_warn_about_offset(FunctionCallInfo fcinfo, int argno, const ZklCalendar *cal
 				(errmsg("the time zone in first_at \"%s\" is ignored", literal),
 				 errdetail("first_at is a wall-clock time in the zone \"%s\".", time_zone),
 				 errhint("Write first_at without a zone or an offset.")));
+}
+
+const QueryDesc *
+zkl_calling_query(FunctionCallInfo fcinfo)
+{
+	const ZklRunning *running = zkl_guard_running();
+
+	if (running == NULL || fcinfo->flinfo == NULL || running->query->estate->es_query_cxt != fcinfo->flinfo->fn_mcxt)
+		return NULL;
+	return running->query;
+}
+
+/* Does the text of a timestamp have a date, and nothing that could name a zone or an instant? */
+static bool
+is_wall_clock(const char *text)
+{
+	char		buffer[MAXDATELEN + MAXDATEFIELDS];
+	char	   *fields[MAXDATEFIELDS];
+	int			types[MAXDATEFIELDS];
+	int			count;
+
+	if (ParseDateTime(text, buffer, sizeof(buffer), fields, types, MAXDATEFIELDS, &count) != 0)
+		return false;
+	for (int i = 0; i < count; i++)
+	{
+		int			value = 0;
+		int			word = types[i] == DTK_STRING ? DecodeSpecial(i, fields[i], &value) : IGNORE_DTF;
+
+		if (types[i] == DTK_TZ || types[i] == DTK_SPECIAL || (types[i] == DTK_DATE && i > 0) || word == UNKNOWN_FIELD ||
+			(word == RESERV && value != DTK_TODAY && value != DTK_TOMORROW && value != DTK_YESTERDAY))
+			return false;
+	}
+	return count > 0;
+}
+
+/*
+ * Is the argument a literal that PostgreSQL has read in the session's zone? The source is not parsed
+ * again, because that of PL/pgSQL has another grammar.
+ */
+static bool
+is_literal_without_zone(FunctionCallInfo fcinfo, int argno)
+{
+	const QueryDesc *query = zkl_calling_query(fcinfo);
+	const Node *call = fcinfo->flinfo->fn_expr;
+	const Node *argument;
+	const char *literal;
+	int			location;
+
+	if (query == NULL || query->sourceText == NULL || call == NULL || !IsA(call, FuncExpr))
+		return false;
+	argument = list_nth(((const FuncExpr *) call)->args, argno);
+	if (IsA(argument, FuncExpr))
+	{
+		const FuncExpr *cast = (const FuncExpr *) argument;
+
+		return (cast->funcid == F_TIMESTAMPTZ_TIMESTAMP || cast->funcid == F_TIMESTAMPTZ_DATE) && IsA(linitial(cast->args), Const);
+	}
+	location = exprLocation(argument);
+	if (!IsA(argument, Const) || location < 0 || (size_t) location >= strlen(query->sourceText) || query->sourceText[location] != '\'')
+		return false;
+	literal = query->sourceText + location + 1;
+	return is_wall_clock(pnstrdup(literal, strcspn(literal, "'")));
+}
+
+void
+zkl_warn_about_session_zone(FunctionCallInfo fcinfo, int argno, const char *time_zone)
+{
+	ZklCalendar calendar = {.offset_at = zkl_zone_offset_at, .zone = zkl_zone_find(time_zone)};
+	TimestampTz given = PG_GETARG_TIMESTAMPTZ(argno);
+	int64_t		unused;
+	TimestampTz in_job_zone = zkl_calendar_instant(&calendar, given + zkl_zone_offset_at(given, session_timezone, &unused));
+
+	if (in_job_zone != given && is_literal_without_zone(fcinfo, argno))
+		ereport(WARNING,
+				(errmsg("first_at is read in the session's time zone \"%s\", not in the job's time zone \"%s\"",
+						pg_get_timezone_name(session_timezone), time_zone),
+				 errdetail("It is %s. In the job's zone it would be %s.", pstrdup(timestamptz_to_str(given)),
+						   pstrdup(timestamptz_to_str(in_job_zone))),
+				 errhint("Write the zone in first_at, as in '2030-01-01 02:00 %s'.", time_zone)));
 }
 
 /* Does the expression read the clock, and at most change the zone or round to seconds? */

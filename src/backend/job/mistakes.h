@@ -10,6 +10,7 @@
 #ifndef ZKL_MISTAKES_H
 #define ZKL_MISTAKES_H
 
+#include "executor/execdesc.h"
 #include "fmgr.h"
 
 #include "backend/job/calendar.h"
@@ -27,5 +28,14 @@ extern void zkl_refuse_moving_start(FunctionCallInfo fcinfo, int argno, const Zk
 
 /* Warns if "first_at" is a literal whose offset contradicts the zone. */
 extern void zkl_warn_about_offset(FunctionCallInfo fcinfo, int argno, const ZklCalendar *calendar, const char *time_zone);
+
+/*
+ * For zk_job_schedule, whose first_at is a timestamptz. Warns if it is a literal without a zone, and
+ * the job's zone would give another instant than that of the session.
+ */
+extern void zkl_warn_about_session_zone(FunctionCallInfo fcinfo, int argno, const char *time_zone);
+
+/* Returns the statement that calls this function itself. It is NULL for a simple expression of PL/pgSQL. */
+extern const QueryDesc *zkl_calling_query(FunctionCallInfo fcinfo);
 
 #endif							/* ZKL_MISTAKES_H */

@@ -154,6 +154,7 @@ write_text(ZklStore *store, const char *text)
 
 	question.note.version = store->version;
 	question.note.len = (int) strlcpy(question.note.data, text, sizeof(question.note.data));
+	store->sent = true;
 	answer = query(store, &question);
 	if (answer == NULL)
 	{
@@ -222,20 +223,33 @@ zkl_store_require_schedule(const ZklStore *store)
 				 errhint("Check the name in zk_jobs, or store a schedule with zk_job_schedule.")));
 }
 
-/* The attempt was granted the lock, so it holds it for as long as its contender exists. */
-bool
-zkl_store_attempt_holds_lock(const ZklStore *store)
+/* Does the queue of the job's lock have a contender with this token, or with 0 any contender? */
+static bool
+queue_has(const ZklStore *store, int64 token)
 {
 	ZklQuestion question = {.kind = ZKL_QUESTION_QUEUE};
 	ZklDesk    *queue;
-	bool		holds = false;
+	bool		found = false;
 
 	Assert(!is_optional(store));
 	queue = query(store, &question);
 	if (queue->result != ZKL_ANSWER_OK && queue->result != ZKL_ANSWER_NOTHING_THERE)
 		raise_rejected(store, queue);
 	for (int i = 0; i < queue->nrows; i++)
-		holds |= queue->rows[i].token == store->record.token;
+		found |= token == 0 || queue->rows[i].token == token;
 	pfree(queue);
-	return holds;
+	return found;
+}
+
+/* The attempt was granted the lock, so it holds it for as long as its contender exists. */
+bool
+zkl_store_attempt_holds_lock(const ZklStore *store)
+{
+	return queue_has(store, store->record.token);
+}
+
+bool
+zkl_store_lock_is_taken(const ZklStore *store)
+{
+	return queue_has(store, 0);
 }

@@ -41,6 +41,8 @@ typedef struct ZklStore
 	char		name[ZKL_NAME_MAX + 1]; /* of the job, in UTF-8 */
 	ZklStoreUse use;
 	bool		failed;
+	bool		sent;			/* a write was sent, and may have been
+								 * executed */
 
 	/* The result of the last read. */
 	ZklRecord	record;			/* empty if there is none, or it is invalid */
@@ -91,5 +93,8 @@ extern void zkl_store_require_schedule(const ZklStore *store);
 
 /* Reads the queue of the job's lock. Does the recorded attempt still hold it? */
 extern bool zkl_store_attempt_holds_lock(const ZklStore *store);
+
+/* The same for any client. */
+extern bool zkl_store_lock_is_taken(const ZklStore *store);
 
 #endif							/* ZKL_STORE_H */

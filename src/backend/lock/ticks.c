@@ -707,18 +707,30 @@ zkl_tick_reset(PG_FUNCTION_ARGS)
  * ------------------------------------------------------------------------
  */
 
+static void
+read_progress(Job *job, const char *name, TimestampTz *last, TimestampTz *unfinished)
+{
+	strlcpy(job->name, name, sizeof(job->name));
+	read_job(job);
+	*last = job->understood && job->ticks.has_over ? job->ticks.over - ZKL_EPOCHS_APART : DT_NOBEGIN;
+	*unfinished = job->understood && job->ticks.has_unfinished ? job->ticks.unfinished - ZKL_EPOCHS_APART : DT_NOBEGIN;
+}
+
 void
 zkl_tick_progress(const char *name, bool may_be_stale, TimestampTz *last, TimestampTz *unfinished)
 {
-	Job		   *job = palloc0(sizeof(Job));
+	Job			job = {.may_be_stale = may_be_stale};
 
-	strlcpy(job->name, name, sizeof(job->name));
-	job->may_be_stale = may_be_stale;
-	read_job(job);
-	refuse_what_is_not_understood(job);
-	*last = job->ticks.has_over ? job->ticks.over - ZKL_EPOCHS_APART : DT_NOBEGIN;
-	*unfinished = job->ticks.has_unfinished ? job->ticks.unfinished - ZKL_EPOCHS_APART : DT_NOBEGIN;
-	pfree(job);
+	read_progress(&job, name, last, unfinished);
+	refuse_what_is_not_understood(&job);
+}
+
+void
+zkl_tick_progress_for_operator(const char *name, TimestampTz *last, TimestampTz *unfinished)
+{
+	Job			job = {.operated = true};
+
+	read_progress(&job, name, last, unfinished);
 }
 
 ZklTickClaim *

@@ -22,6 +22,9 @@ typedef struct Claim ZklTickClaim;
  */
 extern void zkl_tick_progress(const char *name, bool may_be_stale, TimestampTz *last, TimestampTz *unfinished);
 
+/* The same for an operator. A record that zklock has not written has no ticks. */
+extern void zkl_tick_progress_for_operator(const char *name, TimestampTz *last, TimestampTz *unfinished);
+
 /*
  * Claims a tick under the lock that this backend holds with "token". An earlier unfinished tick
  * is given up, without counting as over. Returns the palloc'd claim, or NULL if the tick is over.
