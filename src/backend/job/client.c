@@ -6,6 +6,10 @@
  * Between the two calls the backend holds an ordinary backend-level lock. The client can lose or
  * release it, and its attempt then ends without a report.
  *
+ * For SELECT (zk_job_begin('x')).*, PostgreSQL calls the function once for each column. All calls
+ * for one job in one statement therefore get the answer of the first. That one answers anew for each
+ * row.
+ *
  * Copyright (c) 2026, zklock developers
  *
  *-------------------------------------------------------------------------
@@ -13,6 +17,7 @@
 #include "postgres.h"
 
 #include "access/xlog.h"
+#include "lib/ilist.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
 #include "utils/memutils.h"
@@ -23,6 +28,7 @@
 #include "backend/guard/guard.h"
 #include "backend/job/attempt.h"
 #include "backend/job/early_error.h"
+#include "backend/job/mistakes.h"
 #include "backend/lock/acquire.h"
 #include "backend/messages.h"
 #include "backend/preconditions.h"
@@ -37,7 +43,20 @@ typedef struct Client
 	struct Client *next;
 } Client;
 
+/* An answer of zk_job_begin, in the memory of the statement that has asked. */
+typedef struct Answer
+{
+	dlist_node	link;
+	MemoryContextCallback at_end;
+	const FmgrInfo *call;
+	char		name[ZKL_NAME_MAX + 1];
+	const char *outcome;
+	TimestampTz tick;
+	int64		token;			/* 0 unless an attempt has started */
+} Answer;
+
 static Client *clients = NULL;
+static dlist_head answers = DLIST_STATIC_INIT(answers);
 
 ZKL_SQL_FUNCTION(zkl_job_begin);
 
@@ -60,6 +79,15 @@ forget_ended(void)
 		*link = client->next;
 		MemoryContextDelete(client->context);
 	}
+}
+
+static ZklAttempt *
+find_attempt(const char *name)
+{
+	for (Client *client = clients; client != NULL; client = client->next)
+		if (strcmp(client->attempt.store.name, name) == 0)
+			return &client->attempt;
+	return NULL;
 }
 
 static void
@@ -150,33 +178,85 @@ begin(FunctionCallInfo fcinfo)
 	return client;
 }
 
-/* zk_job_begin(name text, caller text, OUT outcome text, OUT tick timestamptz, OUT token bigint) */
-Datum
-zkl_job_begin(PG_FUNCTION_ARGS)
+static void
+answer_anew(FunctionCallInfo fcinfo, Answer *answer)
 {
-	ZklRow		row = {.n = 0};
-	Client	   *client;
+	Client	   *client = begin(fcinfo);
 
-	zkl_refuse_wrong_process();
-	forget_ended();
-
-	client = begin(fcinfo);
+	answer->call = fcinfo->flinfo;
+	answer->outcome = client->attempt.started ? "started" : client->attempt.outcome;
+	answer->tick = client->attempt.plan.tick;
+	answer->token = client->attempt.started ? client->attempt.token : 0;
 	if (client->attempt.started)
 	{
 		MemoryContextSetParent(client->context, TopMemoryContext);
 		client->next = clients;
 		clients = client;
-		zkl_row_put_text(&row, "started");
-		zkl_row_put(&row, TimestampTzGetDatum(client->attempt.plan.tick));
-		zkl_row_put_int(&row, client->attempt.token);
 	}
 	else
 	{
 		zkl_attempt_log_outcome(&client->attempt);
-		zkl_row_put_text(&row, client->attempt.outcome);
-		zkl_row_put_null(&row);
-		zkl_row_put_null(&row);
 		MemoryContextDelete(client->context);
+	}
+}
+
+static void
+forget_answer(void *answer)
+{
+	dlist_delete(&((Answer *) answer)->link);
+}
+
+/* Returns the answer of the calling statement for a job. A new one has no call yet. */
+static Answer *
+find_answer(FunctionCallInfo fcinfo, const char *name)
+{
+	MemoryContext statement;
+	dlist_iter	iter;
+	Answer	   *answer;
+
+	if (zkl_calling_query(fcinfo) == NULL)
+		return palloc0(sizeof(Answer));
+	statement = fcinfo->flinfo->fn_mcxt;
+	dlist_foreach(iter, &answers)
+	{
+		answer = dlist_container(Answer, link, iter.cur);
+		if (GetMemoryChunkContext(answer) == statement && strcmp(answer->name, name) == 0)
+			return answer;
+	}
+	answer = MemoryContextAllocZero(statement, sizeof(Answer));
+	strlcpy(answer->name, name, sizeof(answer->name));
+	answer->at_end.func = forget_answer;
+	answer->at_end.arg = answer;
+	MemoryContextRegisterResetCallback(statement, &answer->at_end);
+	dlist_push_head(&answers, &answer->link);
+	return answer;
+}
+
+/* zk_job_begin(name text, caller text, OUT outcome text, OUT tick timestamptz, OUT token bigint) */
+Datum
+zkl_job_begin(PG_FUNCTION_ARGS)
+{
+	ZklRow		row = {.n = 0};
+	char		name[ZKL_NAME_MAX + 1];
+	Answer	   *answer;
+
+	zkl_refuse_wrong_process();
+	forget_ended();
+	zkl_name_argument(fcinfo, name);
+	answer = find_answer(fcinfo, name);
+	if (answer->call == NULL || answer->call == fcinfo->flinfo || (answer->token != 0 && find_attempt(name) == NULL))
+		answer_anew(fcinfo, answer);
+
+	zkl_row_put_text(&row, answer->outcome);
+	if (answer->token != 0)
+	{
+		zkl_row_put(&row, TimestampTzGetDatum(answer->tick));
+		zkl_row_put_int(&row, answer->token);
+	}
+	else
+	{
+		zkl_row_put_null(&row);
+		zkl_row_put_null(&row);
 	}
 	return zkl_row_only(fcinfo, &row);
 }
@@ -211,19 +291,19 @@ zkl_job_end(PG_FUNCTION_ARGS)
 {
 	char	   *error = PG_ARGISNULL(1) ? NULL : text_to_cstring(PG_GETARG_TEXT_PP(1));
 	char		name[ZKL_NAME_MAX + 1];
-	ZklAttempt *attempt = NULL;
+	ZklAttempt *attempt;
 
 	zkl_refuse_wrong_process();
 	zkl_name_argument(fcinfo, name);
 	forget_ended();
-	for (Client *client = clients; client != NULL; client = client->next)
-		if (strcmp(client->attempt.store.name, name) == 0)
-			attempt = &client->attempt;
+	attempt = find_attempt(name);
 	if (attempt == NULL)
 	{
 		ereport(WARNING,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("this backend has not begun a tick of job \"%s\"", text_to_cstring(PG_GETARG_TEXT_PP(0)))));
+				 errmsg("this backend has not begun a tick of job \"%s\"", text_to_cstring(PG_GETARG_TEXT_PP(0))),
+				 errhint("Call zk_job_begin and zk_job_end on the same connection. "
+						 "A connection pool must not reset or reassign it in between.")));
 		PG_RETURN_VOID();
 	}
 

@@ -74,6 +74,16 @@ wait_for_lease($node);
 sql($node, schedule_hourly('remote', q{mode => 'target'}) . q{; SELECT zk_job_pause('backup')});
 like(begin($one, 'remote'), qr/ERROR:  55000: this call does not match the mode "target"/, 'the mode target is refused');
 is(begin($one, 'backup'), 'paused|', 'a pause applies');
+
+# PostgreSQL calls the function once for each column.
+sql($node, schedule_hourly($_, q{mode => 'no retry'})) foreach qw(x y z);
+my $last = tick(2);
+like($one->query(q{SELECT (zk_job_begin('x')).*}), qr/\Astarted\|\Q$last\E\|\d+\z/, 'expanded columns are one attempt');
+like($one->query(q{SELECT (zk_job_begin('x')).*}), qr/ERROR:  55000: this backend already holds/, 'a later statement is refused');
+is($one->query(q{SELECT zk_job_end('x'); SELECT zk_lock_is_held('x')}) . job($node, 'x', 'state'), "\nfidle", 'and leaves the attempt alone');
+is($one->query(q{SELECT (zk_job_begin(n)).outcome, (zk_job_begin(n)).tick FROM unnest('{x,y,z}'::text[]) n}),
+	"not due|\nstarted|$last\nstarted|$last", 'each row has its own answer');
+$one->query(q{SELECT zk_job_end('y'), zk_job_end('z')});
 like(begin($one, 'backup', ''), qr/ERROR:  22023/, 'an empty caller is refused');
 like(answer($node, q{SET zklock.backend_level = off; SELECT zk_job_begin('once')}), qr/ERROR:  55000: backend-level locks are turned off/, 'so is a pooled connection');
 
