@@ -109,7 +109,7 @@ connection_error(const Connection *connection)
 	return connection->in_flight ? "the server does not reply" : PQerrorMessage(connection->pg);
 }
 
-/* A job is silent until its attempt has started. */
+/* Until its attempt has started, a job prints only warnings, such as that of missed ticks. */
 static void
 receive_notice(void *argument, const PGresult * notice)
 {
@@ -119,7 +119,7 @@ receive_notice(void *argument, const PGresult * notice)
 
 	if (is_notice && connection->ends_at_notice)
 		connection->notified = true;
-	else if (!(is_notice && report_quiet) && !(connection->options->job && connection->confirmed_at == 0))
+	else if (!is_notice || !(report_quiet || (connection->options->job && connection->confirmed_at == 0)))
 		report("%s", PQresultErrorMessage(notice));
 }
 
@@ -151,23 +151,24 @@ connect_to_server(const Options *options, const Hosts *hosts)
 }
 
 Connection *
-connection_open(const Options *options, Hosts *hosts)
+connection_open(const Options *options, Hosts *hosts, char *errors, size_t size)
 {
 	Connection *connection;
 	PGconn	   *pg;
 
-	if (hosts->count > 0 && hosts->excluded_count == hosts->count)
-		return NULL;
-	pg = connect_to_server(options, hosts);
-	if (PQstatus(pg) != CONNECTION_OK)
+	for (;;)
 	{
-		if (hosts->excluded_count == 0)
-			report_fatal(STATUS_UNAVAILABLE, "%s", PQerrorMessage(pg));
+		if (hosts->count > 0 && hosts->excluded_count == hosts->count)
+			return NULL;
+		pg = check_allocation(connect_to_server(options, hosts));
+		if (hosts->count == 0)
+			hosts_read(hosts, pg);
+		if (PQstatus(pg) == CONNECTION_OK)
+			break;
+		snprintf(errors + strlen(errors), size - strlen(errors), "%s", PQerrorMessage(pg));
+		hosts_exclude(hosts, pg);
 		PQfinish(pg);
-		return NULL;
 	}
-	if (hosts->count == 0)
-		hosts_read(hosts, pg);
 	connection = check_allocation(calloc(1, sizeof(Connection)));
 	connection->options = options;
 	connection->pg = pg;
@@ -215,11 +216,9 @@ find_schema(Connection *connection)
 				   NULL, NULL);
 	if (!connection_await(connection, zkl_now() + REPLY_TIMEOUT))
 		return false;
-	if (PQgetisnull(connection->result, 0, 0))
-		report_fatal(STATUS_UNAVAILABLE, "extension \"zklock\" is not installed in database \"%s\"",
-					 PQdb(connection->pg));
+	connection->lacks_extension = PQgetisnull(connection->result, 0, 0);
 	snprintf(connection->schema, sizeof(connection->schema), "%s", PQgetvalue(connection->result, 0, 0));
-	return true;
+	return !connection->lacks_extension;
 }
 
 /* Holds stack, so a backend that has the lock would grant it a second time. */

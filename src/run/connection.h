@@ -25,6 +25,7 @@ typedef struct Connection
 	const Options *options;
 	PGconn	   *pg;
 	char		schema[256];	/* of the extension, quoted */
+	bool		lacks_extension;
 	bool		in_flight;		/* a statement has not completed */
 	PGresult   *result;			/* of the last statement, or NULL */
 	ZklTime		sent_at;		/* of the last statement */
@@ -36,13 +37,14 @@ typedef struct Connection
 
 /*
  * Connects to one of the hosts that are not excluded. Returns NULL if none of them is left or
- * accepts the connection, but exits instead if no host is excluded.
+ * accepts the connection. The hosts that fail are excluded, and their errors are appended to "errors".
  */
-extern Connection *connection_open(const Options *options, Hosts *hosts);
+extern Connection *connection_open(const Options *options, Hosts *hosts, char *errors, size_t size);
 extern void connection_free(Connection *connection);
 
 /*
- * Prepares the session. Returns false if a statement fails, and exits if the session is unsuitable.
+ * Prepares the session. Returns false if a statement fails or the database lacks the extension, and
+ * exits if the backend is shared.
  * "needs_notices" overrides the role's client_min_messages.
  */
 extern bool connection_prepare(Connection *connection, bool needs_notices);

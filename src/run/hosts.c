@@ -3,8 +3,8 @@
  * hosts.c
  *	  The hosts of a connection string, and which of them have failed.
  *
- * libpq tries the next host only if it cannot connect. To leave a server that cannot reach the
- * coordinator, zklock-run connects again with lists that lack that server.
+ * libpq tries the next host only if it cannot connect. To leave a server that refuses the login, is a
+ * standby or cannot reach the coordinator, zklock-run connects again with lists that lack that server.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -36,23 +36,39 @@ item_of(const char *list, int index, int *length)
 	return list;
 }
 
+static const char *
+option_value(const PQconninfoOption * options, const char *keyword)
+{
+	for (; options->keyword != NULL; options++)
+		if (strcmp(options->keyword, keyword) == 0 && options->val != NULL)
+			return options->val;
+	return "";
+}
+
 void
 hosts_read(Hosts *hosts, PGconn * pg)
 {
 	static const char *const keywords[HOST_LISTS] = {"host", "hostaddr", "port"};
 	PQconninfoOption *options = check_allocation(PQconninfo(pg));
 
+	hosts->in_order = strcmp(option_value(options, "load_balance_hosts"), "random") != 0 &&
+		strcmp(option_value(options, "target_session_attrs"), "prefer-standby") != 0;
 	for (int i = 0; i < HOST_LISTS; i++)
 	{
-		const char *list = "";
+		const char *list = option_value(options, keywords[i]);
 
-		for (const PQconninfoOption * option = options; option->keyword != NULL; option++)
-			if (strcmp(option->keyword, keywords[i]) == 0 && option->val != NULL)
-				list = option->val;
 		hosts->lists[i] = check_allocation(strdup(list));
 		if (count_items(list) > hosts->count)
 			hosts->count = count_items(list);
 	}
+
+	/* libpq has refused lists of different lengths. Shorter ones must not pass. */
+	for (int i = 0; i < HOST_LISTS; i++)
+		if (hosts->lists[i][0] != '\0' && count_items(hosts->lists[i]) < hosts->count &&
+			(i != LIST_PORT || count_items(hosts->lists[i]) > 1))
+			hosts->count = 1;
+	if (hosts->lists[LIST_HOST][0] == '\0' && hosts->lists[LIST_HOSTADDR][0] == '\0')
+		hosts->count = 1;
 	hosts->excluded = check_allocation(calloc(hosts->count, sizeof(bool)));
 	PQconninfoFree(options);
 }
@@ -76,7 +92,8 @@ is_connected_to(const Hosts *hosts, int index, const PGconn * pg)
 		int			length;
 		const char *item = item_of(hosts->lists[i], index, &length);
 
-		if (length > 0 && (strncmp(item, values[i], length) != 0 || values[i][length] != '\0'))
+		/* A failed connection can lack the address. */
+		if (length > 0 && values[i][0] != '\0' && (strncmp(item, values[i], length) != 0 || values[i][length] != '\0'))
 			return false;
 	}
 	return true;
@@ -98,8 +115,13 @@ hosts_exclude(Hosts *hosts, const PGconn * pg)
 	}
 
 	/* libpq can spell an address differently. The list must shrink anyway. */
-	hosts->excluded[match >= 0 ? match : first] = true;
-	hosts->excluded_count++;
+	if (match < 0)
+		match = first;
+	for (int i = PQstatus(pg) != CONNECTION_OK && hosts->in_order ? first : match; i <= match; i++)
+	{
+		hosts->excluded_count += !hosts->excluded[i];
+		hosts->excluded[i] = true;
+	}
 }
 
 void

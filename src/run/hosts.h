@@ -25,17 +25,21 @@ typedef enum HostList
 
 typedef struct Hosts
 {
-	int			count;			/* 0 before the first connection */
+	int			count;			/* 0 before the first attempt to connect */
+	bool		in_order;		/* libpq tries them from first to last */
 	int			excluded_count;
 	bool	   *excluded;
 	char	   *lists[HOST_LISTS];	/* comma-separated, or empty */
 } Hosts;
 
-/* Reads the lists from the first connection, which has applied the environment and the service. */
+/* Reads the lists from the first connection, also a failed one. It has applied the environment and the service. */
 extern void hosts_read(Hosts *hosts, PGconn * pg);
 extern void hosts_free(Hosts *hosts);
 
-/* Excludes the host of this connection. At least one host must be left before the call. */
+/*
+ * Excludes the host of this connection. If it has failed, that includes the hosts that libpq has
+ * tried before. At least one host must be left before the call.
+ */
 extern void hosts_exclude(Hosts *hosts, const PGconn * pg);
 extern void hosts_include_all(Hosts *hosts);
 

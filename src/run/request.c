@@ -3,8 +3,9 @@
  * request.c
  *	  Acquire the lock of zklock-run, or begin an attempt of its job.
  *
- * With several hosts, a server that cannot reach the coordinator passes the request to the next
- * one. A "round" tries each host once. Rounds are repeated until the timeout.
+ * With several hosts, a server that cannot serve the request passes it to the next one. A "round"
+ * tries each host once. Rounds are repeated until the timeout while a server is "unavailable", which
+ * can pass by itself. A server that "refuses" needs an administrator.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -59,9 +60,12 @@ close_and_exit(const Connection *connection, int status)
 static void
 describe_failure(const Connection *connection, char *text, size_t size)
 {
-	snprintf(text, size, "could not %s \"%s\": %s", connection->options->job ? "begin job" : "acquire lock",
-			 connection->options->name,
-			 connection->notified ? "the server cannot reach the coordinator" : connection_error(connection));
+	if (connection->lacks_extension)
+		snprintf(text, size, "extension \"zklock\" is not installed in database \"%s\"", PQdb(connection->pg));
+	else
+		snprintf(text, size, "could not %s \"%s\": %s", connection->options->job ? "begin job" : "acquire lock",
+				 connection->options->name,
+				 connection->notified ? "the server cannot reach the coordinator" : connection_error(connection));
 }
 
 /* Reports why the last statement failed, and exits. */
@@ -153,7 +157,14 @@ acquire(Request *request, Connection *connection)
 	return true;
 }
 
-/* Returns whether an attempt has started. Exits on every other outcome. */
+static bool
+is_standby(const Connection *connection)
+{
+	return connection->options->job && connection_succeeded(connection) && PQnfields(connection->result) > 1 &&
+		strcmp(PQgetvalue(connection->result, 0, 1), "standby") == 0;
+}
+
+/* Returns whether an attempt has started. Exits if the job has no tick for this call. */
 static bool
 begin_job(Connection *connection)
 {
@@ -161,7 +172,7 @@ begin_job(Connection *connection)
 
 	(void) gethostname(host, sizeof(host) - 1);
 	connection_send_call(connection, SELECT_JOB, CALL_JOB_BEGIN, host[0] != '\0' ? host : "zklock-run");
-	if (!connection_await(connection, zkl_now() + REPLY_TIMEOUT))
+	if (!connection_await(connection, zkl_now() + REPLY_TIMEOUT) || is_standby(connection))
 		return false;
 	if (strcmp(PQgetvalue(connection->result, 0, 1), "started") != 0)
 		close_and_exit(connection, 0);
@@ -169,7 +180,6 @@ begin_job(Connection *connection)
 	return true;
 }
 
-/* Could another server succeed where the last statement has failed? */
 static bool
 server_is_unavailable(const Connection *connection)
 {
@@ -177,27 +187,61 @@ server_is_unavailable(const Connection *connection)
 		connection_failed_with(connection, "ZK003") || connection_failed_with(connection, "57P");
 }
 
-/* Tries each host once. Returns NULL, and the last failure, if all are unavailable. */
+/* Is the failure that of the request? A wait that has timed out or was canceled must not start again. */
+static bool
+request_has_failed(const Connection *connection)
+{
+	return connection_failed_with(connection, "22") || connection_failed_with(connection, "55P03") ||
+		connection_failed_with(connection, "40P01") || connection_failed_with(connection, "57014");
+}
+
+/*
+ * Tries each host once. Returns NULL, and the last failure, if a server is unavailable and none
+ * refuses. Otherwise it exits unless a server serves the request.
+ */
 static Connection *
 run_round(Request *request, char *failure, size_t size)
 {
 	const Options *options = request->options;
 	Hosts	   *hosts = &request->hosts;
+	char		not_connected[PIPE_BUF] = "";
+	Connection *refusal = NULL;
 	Connection *connection;
 
-	while ((connection = connection_open(options, hosts)) != NULL)
+	failure[0] = '\0';
+	while ((connection = connection_open(options, hosts, not_connected, sizeof(not_connected))) != NULL)
 	{
-		if (connection_prepare(connection, hosts->count > 1) &&
+		char		text[PIPE_BUF];
+
+		if (connection_prepare(connection, hosts->count > 1 || options->job) &&
 			(options->job ? begin_job(connection) : acquire(request, connection)))
-			return connection;
-		if (hosts->count == 1 || !server_is_unavailable(connection))
+			break;
+		if (!is_standby(connection) && (hosts->count == 1 || request_has_failed(connection)))
 			fail(connection);
-		describe_failure(connection, failure, size);
+		describe_failure(connection, text, sizeof(text));
 		if (!options->job && !request->repeated)
-			report_progress("host \"%s\", port %s: %s", PQhost(connection->pg), PQport(connection->pg), failure);
+			report_progress("host \"%s\", port %s: %s", PQhost(connection->pg), PQport(connection->pg), text);
 		hosts_exclude(hosts, connection->pg);
-		connection_free(connection);
+		if (server_is_unavailable(connection))
+			snprintf(failure, size, "%s", text);
+		if (refusal == NULL && !server_is_unavailable(connection) && !is_standby(connection))
+			refusal = connection;
+		else
+			connection_free(connection);
 	}
+
+	if (refusal != NULL && connection == NULL)
+		fail(refusal);
+	if (refusal != NULL)
+		connection_free(refusal);
+	if (connection != NULL)
+		return connection;
+	if (failure[0] == '\0' && not_connected[0] != '\0')
+		report_fatal(STATUS_UNAVAILABLE, "%s", not_connected);
+
+	/* All hosts are standbys. */
+	if (failure[0] == '\0')
+		exit(0);
 	hosts_include_all(hosts);
 	return NULL;
 }
