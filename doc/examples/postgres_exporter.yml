@@ -9,7 +9,8 @@ zklock_session:
            extract(epoch FROM session_timeout) AS session_timeout_seconds,
            extract(epoch FROM heartbeat_round_trip) AS heartbeat_round_trip_seconds,
            heartbeats, heartbeat_failures, connects, expiries, lapses, lease_replacements, requests,
-           locks_used, max_locks, node_bytes, node_bytes_limit, watch_bytes, watch_bytes_limit
+           locks_used, max_locks, node_bytes, node_bytes_limit, watch_bytes, watch_bytes_limit,
+           (trouble IS NOT NULL)::int AS trouble
     FROM zk_session
   metrics:
     - server_name: {usage: LABEL, description: "zklock.server_name"}
@@ -30,6 +31,7 @@ zklock_session:
     - node_bytes_limit: {usage: GAUGE, description: "Their limit"}
     - watch_bytes: {usage: GAUGE, description: "Paths of all watches"}
     - watch_bytes_limit: {usage: GAUGE, description: "Their limit"}
+    - trouble: {usage: GAUGE, description: "1 while zk_session.trouble has a text"}
 
 zklock_locks:
   query: |
@@ -73,6 +75,17 @@ zklock_job:
     - name: {usage: LABEL, description: "Name of the job"}
     - state: {usage: LABEL, description: "paused, failing, overdue, running, idle"}
     - info: {usage: GAUGE, description: "1 for the current state"}
+
+# The latest error of each job, with or without a stored schedule. Those of paused jobs are expected.
+zklock_job_error:
+  query: |
+    SELECT name, extract(epoch FROM now() - last_error_at) AS age_seconds,
+           (last_error LIKE '%the target lacks the finished tick%')::int AS target_behind
+    FROM zk_jobs WHERE last_error_at <= now() + interval '1 minute' AND state IS DISTINCT FROM 'paused'
+  metrics:
+    - name: {usage: LABEL, description: "Name of the job"}
+    - age_seconds: {usage: GAUGE, description: "Age of zk_jobs.last_error"}
+    - target_behind: {usage: GAUGE, description: "1 if it says that a target lacks a finished tick"}
 
 # Jobs without a target. For those with one, see postgres_exporter_target.yml.
 zklock_jobs:

@@ -11,6 +11,13 @@ groups:
         annotations:
           summary: "No job on {{ $labels.server_name }} can take or keep a lock"
           description: "SELECT trouble FROM zk_session says why."
+      - alert: ZklockTrouble
+        expr: zklock_session_trouble > 0 unless zklock_session_lease_left_seconds == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.server_name }} reports a problem with its configuration or its coordinator"
+          description: "Locks still work, but may stop. SELECT trouble FROM zk_session says why."
       - alert: ZklockSessionExpired
         expr: increase(zklock_session_expiries[10m]) > 0
         labels: {severity: warning}
@@ -50,7 +57,30 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A tick of job {{ $labels.name }} is more than ten minutes late"
-          description: "Check zk_jobs.running_tick, and the scheduler's log on each server, such as cron.job_run_details."
+          description: "Check running_tick and last_error in zk_jobs, and that the servers call the job."
+      - alert: ZklockJobErrors
+        # One error ages out before this fires. A failing job has its own alert.
+        expr: min by (name) (zklock_job_error_age_seconds) < 600 unless on (name) zklock_job_info{state="failing"}
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Calls of job {{ $labels.name }} keep failing"
+          description: "zk_jobs.last_error has the server and the cause. Other servers may still do the work."
+      - alert: ZklockJobTargetBehind
+        # A deliberate reset in the target raises this too.
+        expr: max by (name) (zklock_job_error_target_behind > 0 and zklock_job_error_age_seconds < 3600)
+        labels: {severity: critical}
+        annotations:
+          summary: "A target of job {{ $labels.name }} lacks a finished tick"
+          description: "Check that all servers have the same target, and that it has not lost data."
+      - alert: ZklockJobPaused
+        expr: max by (name) (zklock_job_info{state="paused"})
+        # Allow for your longest maintenance.
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: "Job {{ $labels.name }} has been paused for six hours"
+          description: "Its ticks expire meanwhile. Call zk_job_resume, or remove the job."
       - alert: ZklockJobMissing
         # Silence this for a job that you remove. For one that must exist, add: or absent(zklock_job_info{name="..."})
         expr: max by (name) (max_over_time(zklock_job_info[7d])) unless on (name) zklock_job_info
@@ -68,6 +98,14 @@ groups:
         annotations:
           summary: "Job {{ $labels.name }} has done no tick for {{ $value | humanizeDuration }}"
           description: "The scheduler's log on each server, such as cron.job_run_details, has the errors."
+      - alert: ZklockTickInFuture
+        expr: >
+          min by (name) (zklock_target_jobs_tick_age_seconds or zklock_jobs_tick_age_seconds) < -600
+          unless on (name) zklock_job_info
+        labels: {severity: critical}
+        annotations:
+          summary: "The last tick of job {{ $labels.name }} is in the future"
+          description: "The job waits until then. Correct the clocks, and reset it to a past tick."
       - alert: ZklockFull
         expr: >
           zklock_session_locks_used / zklock_session_max_locks > 0.8

@@ -26,6 +26,11 @@ tests:
       - {series: 'zklock_job_info{name="weekly", state="idle", server="b"}', values: '1x10 stale'}
       - {series: 'zklock_job_info{name="report", state="paused"}', values: '1x60'}
       - {series: 'zklock_job_info{name="backup", state="running"}', values: '1x60'}
+      # One error, and a reset of a target long ago.
+      - {series: 'zklock_job_error_age_seconds{name="backup"}', values: '_x44 0+60x16'}
+      - {series: 'zklock_job_error_age_seconds{name="billing"}', values: '7200+60x60'}
+      - {series: 'zklock_job_error_target_behind{name="billing"}', values: '1x60'}
+      - {series: 'zklock_session_trouble{server_name="a"}', values: '0x57 1x3'}
     promql_expr_test:
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 1h, exp_samples: []}
 
@@ -47,6 +52,13 @@ tests:
       - {series: 'zklock_job_info{name="backup", state="failing", server="b"}', values: '1x60'}
       - {series: 'zklock_job_info{name="report", state="overdue"}', values: '1x60'}
       - {series: 'zklock_job_info{name="weekly", state="idle"}', values: '1x30 stale'}
+      - {series: 'zklock_session_trouble{server_name="a"}', values: '0x30 1x30'}
+      - {series: 'zklock_session_trouble{server_name="b"}', values: '1x60'}
+      - {series: 'zklock_job_error_age_seconds{name="backup"}', values: '30x60'}
+      - {series: 'zklock_job_error_age_seconds{name="export"}', values: '100x60'}
+      - {series: 'zklock_job_error_age_seconds{name="billing"}', values: '_x20 0+60x40'}
+      - {series: 'zklock_job_error_target_behind{name="billing"}', values: '_x20 1x40'}
+      - {series: 'zklock_jobs_tick_age_seconds{name="early"}', values: '-90000+60x60'}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 1h
@@ -61,3 +73,15 @@ tests:
           - {labels: '{alertname="ZklockJobMissing"}', value: 1}
           - {labels: '{alertname="ZklockTickOld"}', value: 2}
           - {labels: '{alertname="ZklockFull"}', value: 1}
+          - {labels: '{alertname="ZklockTrouble"}', value: 1}
+          - {labels: '{alertname="ZklockJobErrors"}', value: 1}
+          - {labels: '{alertname="ZklockJobTargetBehind"}', value: 1}
+          - {labels: '{alertname="ZklockTickInFuture"}', value: 1}
+
+  - name: a forgotten pause
+    interval: 1m
+    input_series:
+      - {series: 'zklock_job_info{name="report", state="paused"}', values: '1x400'}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 5h, exp_samples: []}
+      - {expr: 'count(ALERTS{alertstate="firing", alertname="ZklockJobPaused"})', eval_time: 390m, exp_samples: [{labels: '{}', value: 1}]}

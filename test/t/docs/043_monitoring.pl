@@ -9,6 +9,7 @@ use File::Basename qw(dirname);
 use JSON::PP;
 use PostgreSQL::Test::Utils;
 use Test::More;
+use ZkAlerts qw(promtool);
 use ZkJobs qw(link_ledger call_job);
 use ZkTest;
 
@@ -70,7 +71,7 @@ like(run($watch), qr/^billing\/nightly\|waiting\|.*\nforgotten\|held\|/s, 'doc/m
 # YAML of a simple kind: a query is what is indented below "query: |"
 my $exporter = join "\n", map { slurp_file("$doc/examples/postgres_exporter$_.yml") } '', '_target';
 my @queries = $exporter =~ /^(\w+):\n  query: \|\n((?:    .*\n)+)  metrics:\n((?:    - .*\n)+)/mg;
-is(scalar @queries, 7 * 3, 'postgres_exporter: seven queries');
+is(scalar @queries, 8 * 3, 'postgres_exporter: eight queries');
 while (my ($name, $query, $metrics) = splice @queries, 0, 3)
 {
 	my @columns = $metrics =~ /^    - (\w+): \{usage: (?:LABEL|GAUGE|COUNTER), /mg;
@@ -112,13 +113,7 @@ cmp_ok(scalar keys %used, '>', 5, 'the alerts use metrics');
 is(join(' ', grep { !$metric{$_} } sort keys %used), '', 'postgres_exporter.yml has them all');
 SKIP:
 {
-	# the package starts a service when it is installed, so it is only unpacked
-	my $dir = PostgreSQL::Test::Utils::tempdir();
-	my $promtool = `command -v promtool` || "$dir/usr/bin/promtool";
-	chomp $promtool;
-	-x $promtool or system("cd '$dir' && apt-get -q download prometheus >/dev/null 2>&1 && dpkg-deb -x prometheus_*.deb . 2>/dev/null");
-	# Debian 13's package has none
-	-x $promtool or skip 'no promtool, and no package prometheus that has it', 2;
+	my $promtool = promtool() or skip 'no promtool, and no package prometheus that has it', 2;
 	is(system($promtool, qw(check rules), "$doc/examples/prometheus-rules.yml"), 0, 'promtool takes the alerts');
 	is(system($promtool, qw(test rules), "$doc/../test/harness/alerts.yml"), 0, 'they go off when they should, and not otherwise');
 }

@@ -1,0 +1,76 @@
+# ZkAlerts - run the exporter's queries and the alert rules of doc/examples.
+#
+# Copyright (c) 2026, zklock developers
+
+package ZkAlerts;
+
+use strict;
+use warnings;
+
+use Cwd qw(abs_path);
+use Exporter 'import';
+use IPC::Run ();
+use JSON::PP qw(decode_json);
+
+use PostgreSQL::Test::Utils qw(slurp_file append_to_file);
+use ZkTest;
+
+our @EXPORT_OK = qw(promtool firing_alerts);
+
+my $promtool;
+
+# Returns the path of Prometheus's promtool, or '' if there is none, as in Debian 13's package. That
+# package starts a service when it is installed, so it is only unpacked.
+sub promtool
+{
+	return $promtool if defined $promtool;
+	($promtool) = grep { -x } map { "$_/promtool" } split /:/, $ENV{PATH};
+	return $promtool if defined $promtool;
+	my $directory = PostgreSQL::Test::Utils::tempdir();
+	system("cd '$directory' && apt-get -q download prometheus >/dev/null 2>&1 && dpkg-deb -x prometheus_*.deb . 2>/dev/null");
+	return $promtool = -x "$directory/usr/bin/promtool" ? "$directory/usr/bin/promtool" : '';
+}
+
+# Returns the series that postgres_exporter.yml yields for a member of pg_monitor, as lines of a rule test.
+sub series_of
+{
+	my ($node) = @_;
+	my @queries = slurp_file('doc/examples/postgres_exporter.yml') =~ /^(\w+):\n  query: \|\n((?:    .*\n)+)  metrics:\n((?:    - .*\n)+)/mg;
+	my @series;
+	while (my ($prefix, $query, $metrics) = splice @queries, 0, 3)
+	{
+		my %usage = $metrics =~ /^    - (\w+): \{usage: (\w+)/mg;
+		my @labels = grep { $usage{$_} eq 'LABEL' } sort keys %usage;
+		foreach my $row (map { decode_json($_) } split /\n/, sql($node, "SET ROLE pg_monitor; SELECT row_to_json(q) FROM ($query) q"))
+		{
+			my $labels = join ',', map { qq{$_="$row->{$_}"} } @labels;
+			push @series, map { "      - {series: '${prefix}_$_\{$labels}', values: '$row->{$_}x40'}\n" }
+			  grep { $usage{$_} ne 'LABEL' && defined $row->{$_} } sort keys %usage;
+		}
+	}
+	return @series;
+}
+
+# Returns the alerts that fire if the metrics of a server stay as they are for more than six hours. The
+# result maps the name of a job, or '' for the server, to its alerts.
+sub firing_alerts
+{
+	my ($node) = @_;
+	my $file = PostgreSQL::Test::Utils::tempdir() . '/rules_test.yml';
+	append_to_file($file, join '', 'rule_files: [' . abs_path('doc/examples/prometheus-rules.yml') . "]\n",
+		"evaluation_interval: 10m\ntests:\n  - interval: 10m\n    input_series:\n", series_of($node),
+		"    promql_expr_test:\n      - {expr: 'ALERTS{alertstate=\"firing\"}', eval_time: 390m, exp_samples: []}\n");
+
+	# The test expects no alert, so promtool lists those that it has found.
+	IPC::Run::run([ promtool(), qw(test rules), $file ], '>&', \my $output);
+	die "promtool has failed: $output\n" unless $output =~ /SUCCESS|\bgot:/;
+	my %alerts;
+	foreach my $labels (sort $output =~ s/\\"/"/gr =~ /\{([^{}]*alertname=[^{}]*)\}/g)
+	{
+		my %label = $labels =~ /(\w+)="([^"]*)"/g;
+		$alerts{ $label{name} // '' } = join ' ', $alerts{ $label{name} // '' } // (), $label{alertname};
+	}
+	return \%alerts;
+}
+
+1;
