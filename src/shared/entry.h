@@ -83,6 +83,12 @@ typedef enum ZklPhase
 									 * lock free, but another contender was
 									 * created first */
 
+/*
+ * The contender disappeared after the lease had run out. An expiry of the session deletes it too, and
+ * the worker can learn of the deletion first. The loss therefore counts as an end of the session.
+ */
+#define ZKL_FLAG_LAPSED		0x4000	/* worker, together with LOST */
+
 /* How a lock is lost, or why one cannot be relied on. */
 typedef enum ZklLoss
 {
@@ -93,6 +99,7 @@ typedef enum ZklLoss
 
 	/* not of an entry, but of the lease that all depend on */
 	ZKL_LOSS_LAPSED,			/* its deadline has passed */
+	ZKL_LOSS_LAPSED_GONE,		/* and then the contender disappeared */
 	ZKL_LOSS_LAPSED_BEFORE,		/* it had passed, and the lease is current
 								 * again */
 	ZKL_LOSS_SHORT				/* less of it is left than is needed */

@@ -247,7 +247,7 @@ static void
 session_ended(const ZklEvent *event)
 {
 	uint64		word = pg_atomic_read_u64(&zkl_shared->lease);
-	int			held = zkl_entries_count_held();
+	int			held = zkl_entries_count_of_session();
 
 	pg_atomic_write_u64(&zkl_shared->lease, zkl_word_make(0, zkl_word_generation(word) + 1, 0));
 	zkl_worker.deadline = 0;

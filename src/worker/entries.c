@@ -35,6 +35,7 @@ static void look_at_entry(int entryno);
 static bool is_held(int entryno);
 static void adopt_entry(int entryno, bool session_goes_on);
 static void publish_loss(int entryno, uint32 how, const char *cause);
+static void publish_vanishing(int entryno);
 static void wake_owner(ZklEntry *entry);
 static void push_owner(ZklEntry *entry);
 
@@ -301,7 +302,7 @@ adopt_entry(int entryno, bool session_goes_on)
 	}
 	/* its contender was gone, and the earlier worker did not come to say so */
 	else if (held && entry->saved.request[0] == '\0' && (flags & ZKL_FLAG_LET_GO) == 0)
-		publish_loss(entryno, ZKL_FLAG_VANISHED, NULL);
+		publish_vanishing(entryno);
 	if (!session_goes_on)
 	{
 		/* its contender is gone with the session */
@@ -518,7 +519,7 @@ zkl_entries_event(const ZklEvent *event)
 			if (event->text[0] != '\0')
 				publish_loss(entryno, 0, event->text);
 			else
-				publish_loss(entryno, ZKL_FLAG_VANISHED, NULL);
+				publish_vanishing(entryno);
 			break;
 		case ZKL_EVENT_ASKED_BACK:
 			asked_back(entryno, event);
@@ -584,6 +585,16 @@ publish_loss(int entryno, uint32 how, const char *cause)
 				 errdetail("The %s session ended. %ld ms of the lease were left.",
 						   zkl_worker.ops->name, Max((long) (left / 1000), 0L))));
 	push_owner(entry);
+}
+
+/* The contender is gone. Only a current lease rules out that the session has expired. */
+static void
+publish_vanishing(int entryno)
+{
+	if (zkl_worker.deadline != 0 && zkl_now() >= zkl_worker.deadline)
+		publish_loss(entryno, ZKL_FLAG_LAPSED, "The lease ran out and its node is gone, probably because the session expired.");
+	else
+		publish_loss(entryno, ZKL_FLAG_VANISHED, NULL);
 }
 
 /* The session has ended, or is about to: all that is held is lost. */
@@ -686,6 +697,24 @@ zkl_entries_count_held(void)
 	for (int i = 0; i < zkl_shared->nentries; i++)
 		held += is_held(i);
 	return held;
+}
+
+/* Returns how many locks an end of the session costs: those held, and those that have just gone with it. */
+int
+zkl_entries_count_of_session(void)
+{
+	uint32		generation = zkl_word_generation(pg_atomic_read_u64(&zkl_shared->lease));
+	int			count = 0;
+
+	for (int i = 0; i < zkl_shared->nentries; i++)
+	{
+		ZklEntry   *entry = &zkl_shared->entries[i];
+
+		count += is_held(i) ||
+			(pg_atomic_read_u32(&entry->phase) == ZKL_PHASE_HELD && entry->generation == generation &&
+			 (pg_atomic_read_u32(&entry->flags) & (ZKL_FLAG_LAPSED | ZKL_FLAG_LET_GO)) == ZKL_FLAG_LAPSED);
+	}
+	return count;
 }
 
 void

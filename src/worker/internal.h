@@ -95,6 +95,7 @@ extern void zkl_entries_tick(ZklTime now);
 extern ZklTime zkl_entries_next_expiry(void);
 extern void zkl_entries_wake_granted(void);
 extern int	zkl_entries_count_held(void);
+extern int	zkl_entries_count_of_session(void);
 extern bool zkl_entries_somebody_commits(void);
 extern bool zkl_entries_all_let_go(void);
 

@@ -62,7 +62,9 @@ zkl_doom(const ZklHold *hold)
 		return;
 	if (hold->loss != ZKL_LOSS_NONE)
 	{
-		zkl_guard.doom = hold->loss;
+		uint32		flags = pg_atomic_read_u32(&zkl_shared->entries[hold->entryno].flags);
+
+		zkl_guard.doom = (flags & ZKL_FLAG_LAPSED) != 0 ? ZKL_LOSS_LAPSED_GONE : hold->loss;
 		zkl_guard.since = zkl_shared->entries[hold->entryno].lost_at;
 		strlcpy(zkl_guard.breaker, zkl_shared->entries[hold->entryno].breaker, sizeof(zkl_guard.breaker));
 	}
@@ -136,6 +138,9 @@ what_happened(ZklTime now)
 							zkl_coordinator_name(), ago);
 		case ZKL_LOSS_VANISHED:
 			return psprintf("Its node in %s was deleted; this was detected %ld ms ago.",
+							zkl_coordinator_name(), ago);
+		case ZKL_LOSS_LAPSED_GONE:
+			return psprintf("The lease ran out and its node is gone, probably because the %s session expired; this was detected %ld ms ago.",
 							zkl_coordinator_name(), ago);
 		case ZKL_LOSS_BROKEN:
 			return psprintf("It was taken away by %s, %ld ms ago.",
