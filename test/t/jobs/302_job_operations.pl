@@ -46,7 +46,7 @@ foreach my $mode ('retry', 'no retry', 'target')
 	is($s->query(run_due(@call)), 'not due|', "$mode: once");
 	is(sql($ledger, 'DELETE FROM work RETURNING tick'), "$t0\n$t1\n$t2", "$mode: in order");
 	is(job($node_b, $mode, q{state, last_tick, next_tick, running_tick, last_caller, last_started_at + last_duration < now(), failures, last_error}),
-		"idle|$t2|$t3||a|t|0|", "$mode: zk_jobs");
+		"idle|$t2|$t3||a|t|0|a: 55000: this call does not match the mode \"$mode\" of job \"$mode\"", "$mode: zk_jobs");
 	is(join(' ', log_since($node_a, $offset) =~ /zklock: job "$mode": tick (.*) done after [\d.]+ s, caller "a"$/mg), "$t0 $t1 $t2", "$mode: a log line for each attempt");
 }
 
@@ -57,7 +57,7 @@ is(job($node_b, 'fails', 'state, failures, last_error, last_error_at <= now(), n
 like(log_since($node_a, 0), qr/job "fails": tick \Q$t0\E failed after [\d.]+ s, caller "a": 22012: division by zero$/m, 'and logged');
 $s->query(run_due('fails', q{DO $$ BEGIN RAISE '"%', repeat(E'\n\\\\', 5000); END $$}));
 like(job($node_b, 'fails', 'last_error'), qr/\Aa: P0001: "(?: \\){100,} ?\z/, 'a long message is cut');
-is($s->query("SELECT zk_job_skip('fails', '$t1')"), $t2, 'zk_job_skip returns the next tick');
+like($s->query("SELECT zk_job_skip('fails', '$t1')"), qr/WARNING: .* still open.*^\Q$t2\E\z/ms, 'zk_job_skip warns, and returns the next tick');
 is(job($node_b, 'fails', 'state, failures, skipped_to'), "overdue|0|$t1", 'a skip ends the failure');
 $s->query(run_due('fails', 'SELECT 1/0') . "; SELECT zk_job_skip('fails', '$t1')");
 is(job($node_b, 'fails', 'state'), 'failing', 'a repeated skip changes nothing');
@@ -128,12 +128,13 @@ foreach my $mode ('retry', 'no retry', 'target')
 	my $reset = sub { return $mode eq 'target' ? sql($ledger, "SELECT zk_fence_once_reset('$name', $_[0])") : $s->query("SELECT zk_tick_reset('$name', $_[0])") };
 	$s->query(schedule_hourly($name, "mode => '$mode'", $catch_up));
 	$s->query($call);
-	$reset->("timestamptz '$t1' + '1 minute'");
+	my $between = $s->query("SELECT timestamptz '$t1' + '1 minute'");
+	$reset->("'$between'");
 	like($s->query($call), qr/ERROR:  55000: the last tick .* is not in this schedule/, "$mode: a call after a wrong reset fails");
 	like(job($node_b, $name, 'state, last_error'), qr/^failing\|the last tick is not in the schedule/, "$mode: the job is failing");
 	$reset->("'$t1'");
-	is($s->query($call), "done|$t2", "$mode: it runs after a correct reset");
-	is(job($node_b, $name, 'state, last_error'), 'idle|', "$mode: and is healthy");
+	like($s->query($call), $mode eq 'target' ? qr/WARNING: .* lacks .*^done\|\Q$t2\E\z/ms : qr/\Adone\|\Q$t2\E\z/, "$mode: it runs after a correct reset");
+	is(job($node_b, $name, 'state, last_error'), 'idle|' . ($mode eq 'target' ? 'a: the target lacks the finished tick ' . $between : ''), "$mode: and is healthy");
 }
 
 # zk_job_run

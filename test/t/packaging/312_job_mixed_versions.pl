@@ -61,10 +61,12 @@ foreach my $mode (sort keys %arguments)
 	};
 	$run_tick->(@$_) foreach [qw(old)], [qw(new)], ([qw(old new)], [qw(new old)]) x 3;
 
-	# The old server knows no pause. The new one still follows its progress.
+	# The old server knows no pause. The new one then follows its progress.
 	sql($new, "SELECT zk_job_pause('$mode')");
 	$run_tick->('old');
 	is($session{new}->query($call{new}), 'paused|', "$mode: only the new server obeys a pause");
+	sql($new, "SELECT zk_job_resume('$mode')");
+	$run_tick->('new');
 
 	is("@unexpected", '', "$mode: no call raises an error or a warning");
 	is(sql($ledger, <<"END"), 't|t|2', "$mode: each tick ran once, and both servers took part");
