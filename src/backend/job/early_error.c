@@ -28,7 +28,7 @@ time_for(const ZklAttempt *attempt, const ErrorData *error)
 {
 	/* A missing coordinator has its own alert, and zk_jobs derives the other. */
 	if (error->sqlerrcode == ZKL_ERRCODE_COORDINATOR_UNAVAILABLE ||
-		(attempt->uses_stored && attempt->plan.verdict == ZKL_VERDICT_OFF_SCHEDULE))
+		(attempt->uses_stored && attempt->plan.verdict == ZKL_VERDICT_OFF_SCHEDULE && !attempt->progress.has_unfinished))
 		return 0;
 	if (error->sqlerrcode != ERRCODE_QUERY_CANCELED)
 		return ZKL_STORE_TIMEOUT_MS;
