@@ -117,19 +117,27 @@ describe_ticks(const ZklRecord *record)
 					record->first_at != DT_NOBEGIN ? timestamptz_to_str(record->first_at) : "null");
 }
 
-/* Sets where the ticks of another schedule begin. They must lie ahead, or they could repeat work of the old ones. */
+/*
+ * Sets where the ticks of another schedule begin. They must lie ahead, or they could repeat work of
+ * the old ones. Another zone or mode needs first_at, because these are easily omitted by mistake.
+ */
 static void
-replace_ticks(const Change *change)
+replace_ticks(const Change *change, bool has_first_at)
 {
 	ZklRecord  *record = &change->store->record;
 
+	if (!has_first_at && record->mode == change->old.mode && pg_strcasecmp(record->zone, change->old.zone) == 0)
+	{
+		record->skipped_to = Max(change->now, Max(record->skipped_to, zkl_status_started(record)));
+		return;
+	}
 	if (record->first_at < GetCurrentTransactionStartTimestamp())
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("changing the ticks or the mode of job \"%s\" requires a first_at that is not in the past",
 						zkl_text_for_message(change->store->name)),
 				 errdetail("The job has %s. The call has %s.", describe_ticks(&change->old), describe_ticks(record)),
-				 errhint("To keep the ticks, repeat the job's schedule, time zone and mode, and omit first_at. "
+				 errhint("To keep the time zone and the mode, repeat them and omit first_at. "
 						 "To change them, set first_at to the first new tick; earlier ticks are then given up.")));
 	record->skipped_to = DT_NOBEGIN;
 }
@@ -280,7 +288,7 @@ apply_change(FunctionCallInfo fcinfo, Change *change, Loss *loss)
 	if (!zkl_record_is_scheduled(&change->old))
 		record->skipped_to = record->first_at == DT_NOBEGIN ? change->now : DT_NOBEGIN;
 	else if (!change->same_ticks)
-		replace_ticks(change);
+		replace_ticks(change, !PG_ARGISNULL(ARG_FIRST_AT));
 
 	zkl_change_check_attempt(store);
 	if (!store->exists)

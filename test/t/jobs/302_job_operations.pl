@@ -106,7 +106,7 @@ $s->query(schedule_hourly('changed'));
 my $row = job($node_b, 'changed', '*');
 is($s->query(schedule_hourly('changed') . q{; SELECT zk_job_schedule('changed', '1 hour')}), "$t2\n$t2", 'a repeated call is accepted, also without first_at');
 like($s->query("SELECT zk_job_schedule('changed', $_)"), qr/ERROR:  55000: .* requires a first_at/, "$_ is refused")
-  foreach q{'2 hours'}, q{'1 hour', 'Asia/Tokyo'}, q{'1 hour', mode => 'target'}, "'1 hour', first_at => '$t1'", "'\@daily', first_at => '$t2'";
+  foreach q{'2 hours', 'Asia/Tokyo'}, q{'2 hours', mode => 'no retry'}, q{'1 hour', 'Asia/Tokyo'}, q{'1 hour', mode => 'target'}, "'1 hour', first_at => '$t1'", "'\@daily', first_at => '$t2'";
 is(job($node_b, 'changed', '*'), $row, 'none of these changes the job');
 like($s->query(q{SELECT zk_job_schedule('changed', '@yearly', first_at => now())}), qr/WARNING: .* gives up the ticks.*first of them is \Q$t0/s, 'a change warns of due ticks');
 is($s->query(run_due('changed', 'SELECT')), 'not due|', 'and gives them up');
