@@ -363,6 +363,22 @@ LANGUAGE C VOLATILE PARALLEL UNSAFE COST 10000;
 COMMENT ON FUNCTION zk_job_skip(text, timestamptz) IS
 'give up the ticks of a job at or before a time; returns its next tick';
 
+CREATE FUNCTION zk_job_add_tick(name text)
+RETURNS timestamptz
+AS 'MODULE_PATHNAME', 'zkl_job_add_tick'
+LANGUAGE C VOLATILE PARALLEL UNSAFE COST 10000;
+
+COMMENT ON FUNCTION zk_job_add_tick(text) IS
+'let the next caller run a job once more, unless a tick is open; returns the tick';
+
+CREATE FUNCTION zk_job_set_retry(name text, retry_delay interval DEFAULT NULL, max_attempts integer DEFAULT NULL)
+RETURNS void
+AS 'MODULE_PATHNAME', 'zkl_job_set_retry'
+LANGUAGE C VOLATILE PARALLEL UNSAFE COST 10000;
+
+COMMENT ON FUNCTION zk_job_set_retry(text, interval, integer) IS
+'set the time between the attempts at a tick of a job, and their number; NULL means none';
+
 CREATE PROCEDURE zk_job_run_due(name text, command text, target regclass DEFAULT NULL,
 	INOUT outcome text DEFAULT NULL, INOUT tick timestamptz DEFAULT NULL)
 AS 'MODULE_PATHNAME', 'zkl_job_run_due'
@@ -400,7 +416,7 @@ CREATE FUNCTION zk_jobs(
 	OUT running_tick timestamptz, OUT last_caller text, OUT last_started_at timestamptz, OUT last_duration interval,
 	OUT failures integer, OUT last_error text, OUT last_error_at timestamptz, OUT schedule text,
 	OUT time_zone text, OUT mode text, OUT max_delay interval, OUT timeout interval,
-	OUT first_at timestamptz, OUT skipped_to timestamptz)
+	OUT first_at timestamptz, OUT skipped_to timestamptz, OUT retry_delay interval, OUT max_attempts integer)
 RETURNS SETOF record
 AS 'MODULE_PATHNAME', 'zkl_jobs_view'
 LANGUAGE C VOLATILE PARALLEL RESTRICTED COST 10000 ROWS 100;
@@ -420,8 +436,8 @@ COMMENT ON COLUMN zk_jobs.last_caller IS 'server or client of the latest attempt
 COMMENT ON COLUMN zk_jobs.last_started_at IS 'start of the latest attempt';
 COMMENT ON COLUMN zk_jobs.last_duration IS 'duration of the latest attempt; NULL until it reports its end';
 COMMENT ON COLUMN zk_jobs.failures IS 'failed attempts since the last success or skip';
-COMMENT ON COLUMN zk_jobs.last_error IS 'caller, SQLSTATE and message of the latest failure; a success does not clear it';
-COMMENT ON COLUMN zk_jobs.last_error_at IS 'time of that failure';
+COMMENT ON COLUMN zk_jobs.last_error IS 'caller, SQLSTATE and message of the latest error, or another reason why ticks do not run; a success does not clear an error';
+COMMENT ON COLUMN zk_jobs.last_error_at IS 'time of that error; for an attempt that ended without a report, its start; NULL for a lasting obstacle';
 COMMENT ON COLUMN zk_jobs.schedule IS 'cron expression, macro or interval';
 COMMENT ON COLUMN zk_jobs.time_zone IS 'time zone of the schedule';
 COMMENT ON COLUMN zk_jobs.mode IS 'target, retry or no retry';
@@ -429,6 +445,8 @@ COMMENT ON COLUMN zk_jobs.max_delay IS 'how long a tick stays open; NULL if it d
 COMMENT ON COLUMN zk_jobs.timeout IS 'time limit of one attempt';
 COMMENT ON COLUMN zk_jobs.first_at IS 'time before which the schedule has no tick';
 COMMENT ON COLUMN zk_jobs.skipped_to IS 'time up to which ticks are given up';
+COMMENT ON COLUMN zk_jobs.retry_delay IS 'time from a failure to the next attempt at that tick';
+COMMENT ON COLUMN zk_jobs.max_attempts IS 'failed attempts after which a tick is skipped';
 
 --
 -- Seeing and operating.

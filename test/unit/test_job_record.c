@@ -74,7 +74,7 @@ test_longest(void)
 		.mode = ZKL_JOB_NO_RETRY, .max_delay = INT64_MAX, .timeout = INT64_MAX, .first_at = far, .skipped_to = far,
 		.paused = true, .last_tick = far, .token = INT64_MAX, .tick = far, .started_at = far, .unreported = true,
 		.duration = INT64_MAX, .failures = INT64_MAX, .error_token = INT64_MAX, .error_at = far,
-		.turns = {.n = ZKL_TURNS_CALLERS, .deadline = far, .tick = far}
+		.turns = {.n = ZKL_TURNS_CALLERS, .deadline = far, .tick = far}, .extra = NONE, .tried_tick = NONE, .found_dead_at = NONE
 	};
 	char		text[ZKL_RECORD_SIZE];
 	size_t		len;
@@ -89,6 +89,13 @@ test_longest(void)
 	CHECK(len < ZKL_RECORD_SIZE && len == strlen(text) && read_text(text, &record), "the longest record fits");
 	CHECK(strlen(record.error) >= 24 && strlen(record.error) % 3 == 0, "its error is cut between characters, to %zu bytes", strlen(record.error));
 	CHECK_STR(rewritten(text), text, "and is not cut again");
+
+	record.mode = ZKL_JOB_TARGET;
+	record.extra = record.tried_tick = record.found_dead_at = far;
+	record.retry_delay = record.max_attempts = record.tried = record.owner = INT64_MAX;
+	len = zkl_record_write(&record, text);
+	CHECK(len < ZKL_RECORD_SIZE && len == strlen(text) && read_text(text, &record) && record.extra == far,
+		  "with the keys of 1.3 it still fits, and keeps an added tick");
 }
 
 static int64_t
@@ -227,6 +234,59 @@ test_notes(void)
 	CHECK(record.failures == 0 && record.owner == 0, "unless the failing caller has stopped");
 }
 
+static void
+test_retry_settings(void)
+{
+	static const char usual[] =
+		"{\"mode\":\"retry\",\"extra\":1796076000000000,\"delay\":300000000,\"tries\":5,\"n\":2,\"of\":1796076000000001}";
+	ZklRecord	record;
+
+	CHECK_STR(rewritten(usual), usual, "the keys of 1.3 are read and written");
+	CHECK_STR(rewritten("{\"mode\":\"no retry\",\"delay\":1,\"tries\":1}"), "{\"mode\":\"no retry\"}", "but not without retry");
+
+	(void) read_text("{\"mode\":\"retry\",\"schedule\":\"1 hour\",\"zone\":\"UTC\",\"delay\":60000000,\"tries\":2}", &record);
+	start(&record, 1, 0);
+	report(&record, 1, "x");
+	CHECK(zkl_status_is_delayed(&record, 0, MINUTE) && !zkl_status_is_delayed(&record, 0, MINUTE + 1), "the delay counts from the failure");
+	CHECK(!zkl_status_is_delayed(&record, HOUR, 0) && !zkl_status_is_delayed(&record, 0, -HOUR), "not for another tick, or a wrong clock");
+	start(&record, 2, HOUR);
+	report(&record, 2, "x");
+	CHECK(record.failures == 2 && !zkl_status_enforce_limit(&record), "the failures of another tick do not count");
+	record.failures = 0;
+	start(&record, 3, HOUR);
+	report(&record, 3, "x");
+	CHECK(!zkl_status_enforce_limit(&record), "nor do those that version 1.2 has cleared");
+	start(&record, 4, HOUR);
+	zkl_status_abandon(&record);
+	CHECK(zkl_status_enforce_limit(&record) && record.skipped_to == HOUR && !zkl_status_enforce_limit(&record), "the limit skips the tick once");
+	report(&record, 4, "late");
+	CHECK(strstr(record.error, "skipped after 2 failed attempts") != NULL && record.failures == 2, "and a late report leaves that text");
+}
+
+static void
+test_added_tick(void)
+{
+	ZklProgress progress = {.has_skip = true, .skipped_to = MINUTE, .has_extra = true, .unfinished = MINUTE, .last = MINUTE};
+	ZklRecord	record;
+
+	CHECK_INT(zkl_calendar_plan(&hourly, &progress, true, 2 * HOUR, 2 * HOUR).tick, MINUTE, "an added tick runs before later ones");
+	CHECK_INT(zkl_calendar_plan(&hourly, &progress, true, 0, 0).verdict, ZKL_VERDICT_NOT_DUE, "but not before its time");
+	CHECK_INT(zkl_calendar_plan(&hourly, &progress, true, 99 * HOUR + MINUTE, INT64_MAX).tick, HOUR, "max_delay applies");
+	progress.has_unfinished = true;
+	CHECK_INT(zkl_calendar_plan(&hourly, &progress, true, HOUR, HOUR).tick, MINUTE, "it is retried");
+	CHECK_INT(zkl_calendar_plan(&hourly, &progress, false, HOUR, HOUR).tick, HOUR, "only with retry");
+	progress.has_unfinished = false;
+	progress.has_last = true;
+	CHECK_INT(zkl_calendar_plan(&hourly, &progress, true, HOUR, HOUR).tick, HOUR, "and not when it is done");
+
+	(void) read_text("{\"mode\":\"retry\",\"schedule\":\"1 hour\",\"zone\":\"UTC\"}", &record);
+	record.extra = record.skipped_to = MINUTE;
+	CHECK_STR(zkl_status_state(&record, &hourly, 11 * MINUTE).name, "overdue", "it can be overdue");
+	record.tick = record.last_tick = HOUR;
+	zkl_status_settle_extra(&record);
+	CHECK(record.extra == NONE && strstr(record.error, "added tick") != NULL, "a later tick of version 1.2 leaves a text");
+}
+
 int
 main(void)
 {
@@ -235,5 +295,7 @@ main(void)
 	test_states();
 	test_obstacles();
 	test_notes();
+	test_retry_settings();
+	test_added_tick();
 	return check_done();
 }

@@ -102,6 +102,7 @@ make_plan(ZklAttempt *attempt, TimestampTz skipped_to)
 {
 	attempt->progress.has_skip = skipped_to != DT_NOBEGIN;
 	attempt->progress.skipped_to = skipped_to;
+	attempt->progress.has_extra = attempt->uses_stored && zkl_status_has_extra(&attempt->store.record);
 	attempt->planned_at = GetCurrentTimestamp();
 	attempt->plan = zkl_calendar_plan(&attempt->calendar, &attempt->progress, attempt->mode != ZKL_JOB_NO_RETRY,
 									  attempt->planned_at, attempt->horizon);
@@ -285,19 +286,6 @@ turn_call(const ZklAttempt *attempt, const ZklRecord *record)
 	return call;
 }
 
-/* Returns false, and sets the outcome, if another caller comes first. */
-static bool
-has_turn(ZklAttempt *attempt)
-{
-	ZklRecord  *record = &attempt->store.record;
-	ZklTurnCall call = turn_call(attempt, record);
-
-	if (!zkl_turns_yield(&record->turns, &call))
-		return true;
-	attempt->outcome = "busy";
-	return false;
-}
-
 /* Registers the caller as waiting, unless it has made the latest attempt. */
 static void
 wait_behind_attempt(ZklAttempt *attempt)
@@ -307,6 +295,21 @@ wait_behind_attempt(ZklAttempt *attempt)
 
 	if (strcmp(record->caller, attempt->caller) != 0)
 		zkl_turns_busy(&record->turns, &call);
+}
+
+/* Returns false, and sets the outcome, if another caller comes first or the retry must wait. */
+static bool
+has_turn(ZklAttempt *attempt)
+{
+	ZklRecord  *record = &attempt->store.record;
+	ZklTurnCall call = turn_call(attempt, record);
+
+	if (zkl_status_is_delayed(record, call.tick, call.now))
+		wait_behind_attempt(attempt);
+	else if (!zkl_turns_yield(&record->turns, &call))
+		return true;
+	attempt->outcome = "busy";
+	return false;
 }
 
 /*
@@ -412,11 +415,16 @@ zkl_attempt_found_busy(ZklAttempt *attempt)
 void
 zkl_attempt_log_outcome(const ZklAttempt *attempt)
 {
-	if (strcmp(attempt->outcome, "too late") == 0)
-		ereport(LOG,
-				(errmsg("zklock: job \"%s\": too late for tick %s", attempt->name,
-						timestamptz_to_str(zkl_calendar_latest(&attempt->calendar, Min(attempt->planned_at, attempt->horizon)))),
-				 errhidestmt(true), errhidecontext(true)));
+	TimestampTz tick;
+
+	if (strcmp(attempt->outcome, "too late") != 0)
+		return;
+	tick = zkl_calendar_latest(&attempt->calendar, Min(attempt->planned_at, attempt->horizon));
+	if (attempt->progress.has_extra)
+		tick = Max(tick, attempt->progress.skipped_to);
+	ereport(LOG,
+			(errmsg("zklock: job \"%s\": too late for tick %s", attempt->name, timestamptz_to_str(tick)),
+			 errhidestmt(true), errhidecontext(true)));
 }
 
 /* ------------------------------------------------------------------------
@@ -424,12 +432,24 @@ zkl_attempt_log_outcome(const ZklAttempt *attempt)
  * ------------------------------------------------------------------------
  */
 
+static void
+log_limit(const ZklAttempt *attempt, TimestampTz tick)
+{
+	if (tick != DT_NOBEGIN)
+		ereport(LOG,
+				(errmsg("zklock: job \"%s\": tick %s is skipped, because it has reached max_attempts", attempt->name,
+						timestamptz_to_str(tick)),
+				 errhidestmt(true), errhidecontext(true)));
+}
+
 bool
 zkl_attempt_start(ZklAttempt *attempt)
 {
 	ZklStore   *store = &attempt->store;
 	ZklRecord  *record = &store->record;
 	Reading		reading = READING_CURRENT;
+	TimestampTz given_up = DT_NOBEGIN;
+	bool		plan_is_outdated;
 	bool		starts;
 
 	attempt->started_at = zkl_now();
@@ -458,8 +478,13 @@ zkl_attempt_start(ZklAttempt *attempt)
 		 * read.
 		 */
 		zkl_guard_check();
+		if (record->unreported && record->retry_delay > 0)
+			record->found_dead_at = GetCurrentTimestamp();
 		zkl_status_abandon(record);
-		if (starts && has_turn(attempt))
+		plan_is_outdated = zkl_status_enforce_limit(record);
+		if (plan_is_outdated)
+			given_up = record->tick;
+		else if (starts && has_turn(attempt))
 		{
 			ZklTurnCall call = turn_call(attempt, record);
 
@@ -467,8 +492,9 @@ zkl_attempt_start(ZklAttempt *attempt)
 			attempt->started = true;
 			attempt->claim = NULL;
 		}
-	} while (!zkl_store_write(store));
+	} while (!zkl_store_write(store) || plan_is_outdated);
 
+	log_limit(attempt, given_up);
 	refuse_off_schedule(attempt);
 	if (attempt->started)
 		zkl_history_start(store->name, attempt->token, attempt->plan.tick, attempt->caller);
@@ -499,6 +525,9 @@ zkl_attempt_warn_of_gap(const ZklAttempt *attempt)
 		ereport(WARNING,
 				(errmsg("job \"%s\" abandons its unfinished tick %s", attempt->name,
 						timestamptz_to_str(attempt->progress.unfinished))));
+	if (attempt->progress.has_extra && plan->tick > attempt->progress.skipped_to)
+		ereport(WARNING,
+				(errmsg("job \"%s\" abandons its added tick %s", attempt->name, timestamptz_to_str(attempt->progress.skipped_to))));
 	if (plan->skipped > 0)
 		ereport(WARNING,
 				(attempt->calendar.pattern.is_cron && plan->skipped == ZKL_CALENDAR_MAX_COUNT ?
@@ -514,6 +543,7 @@ zkl_attempt_end(ZklAttempt *attempt, ZklEnding ending, const char *error)
 {
 	const ZklHold *hold = zkl_attempt_hold(attempt);
 	ZklReport	report = {.ending = ending, .token = attempt->token, .now = GetCurrentTimestamp()};
+	TimestampTz given_up = DT_NOBEGIN;
 	ZklStore	store;
 
 	if (hold != NULL)
@@ -537,8 +567,12 @@ zkl_attempt_end(ZklAttempt *attempt, ZklEnding ending, const char *error)
 	{
 		zkl_store_read(&store);
 		zkl_status_report(&store.record, &report);
+		if (zkl_status_enforce_limit(&store.record))
+			given_up = store.record.tick;
 	} while (!zkl_store_write(&store));
-	if (store.failed)
+	if (!store.failed)
+		log_limit(attempt, given_up);
+	else
 		ereport(LOG,
 				(errmsg("zklock: could not record the end of the attempt in the record of job \"%s\"", attempt->name),
 				 errhidestmt(true), errhidecontext(true)));

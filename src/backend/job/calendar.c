@@ -302,6 +302,16 @@ count_between(const ZklCalendar *calendar, int64_t instant, int64_t tick)
 	return count;
 }
 
+/* Has the added tick yet to run? */
+static bool
+extra_is_pending(const ZklProgress *progress, bool retry)
+{
+	int64_t		extra = progress->skipped_to;
+
+	return progress->has_extra && !(progress->has_last && progress->last >= extra) &&
+		!(progress->has_unfinished && progress->unfinished >= extra + retry);
+}
+
 ZklPlan
 zkl_calendar_plan(const ZklCalendar *calendar, const ZklProgress *progress, bool retry,
 				  int64_t now, int64_t horizon)
@@ -311,6 +321,7 @@ zkl_calendar_plan(const ZklCalendar *calendar, const ZklProgress *progress, bool
 	int64_t		record = progress->has_unfinished ? progress->unfinished : progress->last;
 	int64_t		newest = horizon < now ? horizon : now;
 	int64_t		after = progress->has_skip ? progress->skipped_to : ZKL_CALENDAR_NONE;
+	bool		extra_is_due = extra_is_pending(progress, retry) && after <= newest;
 	int64_t		tick;
 
 	/*
@@ -327,9 +338,9 @@ zkl_calendar_plan(const ZklCalendar *calendar, const ZklProgress *progress, bool
 		}
 		after = progress->has_unfinished && retry ? record - 1 : record;
 	}
-	if (zkl_calendar_next(calendar, after) > newest)
+	if (!extra_is_due && zkl_calendar_next(calendar, after) > newest)
 		return plan;
-	tick = zkl_calendar_next_open(calendar, after, now);
+	tick = extra_is_due && zkl_calendar_closes_at(calendar, after) > now ? after : zkl_calendar_next_open(calendar, after, now);
 	if (tick > newest)
 	{
 		plan.verdict = ZKL_VERDICT_TOO_LATE;

@@ -68,6 +68,7 @@ typedef struct ZklProgress
 								 * completed */
 	bool		has_skip;
 	int64_t		skipped_to;		/* no tick at or before this instant runs */
+	bool		has_extra;		/* except for an added tick at skipped_to */
 } ZklProgress;
 
 typedef enum ZklVerdict

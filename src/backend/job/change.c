@@ -15,6 +15,7 @@
 
 #include "backend/args.h"
 #include "backend/job/change.h"
+#include "backend/lock/ticks.h"
 #include "backend/messages.h"
 #include "backend/preconditions.h"
 #include "common/encoding.h"
@@ -90,6 +91,21 @@ zkl_change_check_attempt(ZklStore *store)
 {
 	if (store->record.unreported && !zkl_store_attempt_holds_lock(store))
 		zkl_status_abandon(&store->record);
+}
+
+TimestampTz
+zkl_change_refresh(ZklStore *store)
+{
+	ZklRecord  *record = &store->record;
+	TimestampTz last;
+	TimestampTz unfinished;
+
+	zkl_change_check_attempt(store);
+	zkl_tick_progress_for_operator(store->name, &last, &unfinished);
+	if (record->mode != ZKL_JOB_TARGET)
+		zkl_status_correct(record, last, 0, GetCurrentTimestamp());
+	zkl_status_settle_extra(record);
+	return Max(last, unfinished);
 }
 
 TimestampTz

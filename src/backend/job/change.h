@@ -42,6 +42,12 @@ extern bool zkl_change_remove(ZklStore *store, const char *change);
 /* Counts the latest attempt as failed if it has ended without a report. */
 extern void zkl_change_check_attempt(ZklStore *store);
 
+/*
+ * Does that, and corrects the last tick unless a target has it. Returns the latest tick of the tick
+ * record, also an unfinished one.
+ */
+extern TimestampTz zkl_change_refresh(ZklStore *store);
+
 /* Returns the instant after which the ticks are neither over nor skipped. */
 extern TimestampTz zkl_change_position(const ZklRecord *record);
 

@@ -91,6 +91,8 @@ apply_arguments(FunctionCallInfo fcinfo, ZklRecord *record)
 					 errmsg("first_at must be within the years 1 to 9999")));
 	}
 	record->mode = mode_argument(fcinfo);
+	if (record->mode == ZKL_JOB_NO_RETRY)
+		zkl_record_clear_retry(record);
 	record->max_delay = zkl_change_duration_argument(fcinfo, ARG_MAX_DELAY, "max_delay", "Omit it to run only the latest tick.");
 	record->timeout = zkl_change_duration_argument(fcinfo, ARG_TIMEOUT, "timeout", "Omit it for no time limit.");
 	zkl_stored_set(record, text_to_cstring(PG_GETARG_TEXT_PP(ARG_SCHEDULE)), text_to_cstring(PG_GETARG_TEXT_PP(ARG_TIME_ZONE)));
@@ -239,6 +241,20 @@ gives_up(const Change *change, TimestampTz tick)
 		zkl_calendar_next_open(&change->calendar, Max(change->store->record.skipped_to, tick - 1), change->now) != tick;
 }
 
+static bool
+gives_up_extra(const Change *change)
+{
+	ZklCalendar calendar;
+
+	if (!zkl_status_has_extra(&change->old))
+		return false;
+	if (!change->same_ticks)
+		return true;
+	(void) zkl_stored_calendar(&change->old, change->store->name, ERROR, &calendar);
+	return zkl_calendar_closes_at(&calendar, change->old.extra) > change->now &&
+		zkl_calendar_closes_at(&change->calendar, change->old.extra) <= change->now;
+}
+
 /* Sets *loss and last_error if the change gives up a tick that is due. */
 static void
 note_loss(const Change *change, Loss *loss)
@@ -246,7 +262,9 @@ note_loss(const Change *change, Loss *loss)
 	ZklRecord  *record = &change->store->record;
 	TimestampTz tick = next_old_tick(change, zkl_change_position(&change->old));
 
-	if (!gives_up(change, tick))
+	if (gives_up_extra(change))
+		tick = change->old.extra;
+	else if (!gives_up(change, tick))
 		return;
 	loss->tick = tick;
 	loss->is_running = record->unreported && record->tick == tick && !gives_up(change, next_old_tick(change, tick));
@@ -288,7 +306,10 @@ apply_change(FunctionCallInfo fcinfo, Change *change, Loss *loss)
 	if (!zkl_record_is_scheduled(&change->old))
 		record->skipped_to = record->first_at == DT_NOBEGIN ? change->now : DT_NOBEGIN;
 	else if (!change->same_ticks)
+	{
 		replace_ticks(change, !PG_ARGISNULL(ARG_FIRST_AT));
+		record->extra = DT_NOBEGIN;
+	}
 
 	zkl_change_check_attempt(store);
 	if (!store->exists)

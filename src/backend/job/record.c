@@ -77,7 +77,20 @@ static const Key keys[] = {
 	{"turns", TYPE_TURNS, AT(turns), 0},
 	{"until", TYPE_INSTANT, AT(turns.deadline), 0},
 	{"busy", TYPE_INSTANT, AT(turns.tick), 0},
+
+	/*
+	 * Version 1.2 keeps only 80 bytes of these, so the important ones come
+	 * first. The loss of any other than "extra" only allows more attempts, or
+	 * ends a failure earlier.
+	 */
+	{"extra", TYPE_INSTANT, AT(extra), 0},
+	{"delay", TYPE_NUMBER, AT(retry_delay), ZKL_DURATION_MAX},
+	{"tries", TYPE_NUMBER, AT(max_attempts), INT32_MAX},
+	{"n", TYPE_NUMBER, AT(tried), INT32_MAX},
+	{"of", TYPE_INSTANT, AT(tried_tick), 0},
 	{"owner", TYPE_NUMBER, AT(owner), UINT32_MAX},
+	{"died", TYPE_INSTANT, AT(found_dead_at), 0},
+
 	{"error", TYPE_TEXT, AT(error), ZKL_ERROR_SIZE} /* must be last */
 };
 
@@ -97,6 +110,13 @@ zkl_record_init(ZklRecord *record)
 	for (size_t i = 0; i < NKEYS; i++)
 		if (keys[i].type == TYPE_INSTANT)
 			*(int64_t *) ((char *) record + keys[i].offset) = ZKL_CALENDAR_NONE;
+}
+
+void
+zkl_record_clear_retry(ZklRecord *record)
+{
+	record->retry_delay = record->max_attempts = record->tried = 0;
+	record->tried_tick = record->found_dead_at = ZKL_CALENDAR_NONE;
 }
 
 /* Appends a character if it fits whole before "end". "escape" is for JSON. */
@@ -171,19 +191,22 @@ format_value(char json[ZKL_RECORD_SIZE], const ZklRecord *record, const Key *key
 		format_turns(json, &record->turns);
 }
 
-/* test_job_record.c checks that the longest values of all other keys leave room for an error. */
+/* test_job_record.c checks that the longest values of the keys of 1.2 leave room for an error. */
 size_t
 zkl_record_write(const ZklRecord *record, char buf[ZKL_RECORD_SIZE])
 {
-	size_t		reserved = strlen(record->unknown) + sizeof(",\"error\":\"\"}");
+	size_t		end = ZKL_RECORD_SIZE - strlen(record->unknown) - sizeof("}");
 	size_t		len = 0;
 
 	for (size_t i = 0; i < NKEYS; i++)
 	{
+		size_t		value_at = len + strlen(keys[i].name) + strlen(",\"\":");
 		char		json[ZKL_RECORD_SIZE];
 
-		format_value(json, record, &keys[i], ZKL_RECORD_SIZE - reserved - len);
-		if (json[0] != '\0')
+		if (value_at + strlen("\"\"") > end)
+			continue;
+		format_value(json, record, &keys[i], end - value_at - strlen("\"\""));
+		if (json[0] != '\0' && value_at + strlen(json) <= end)
 			len += (size_t) snprintf(buf + len, ZKL_RECORD_SIZE - len, "%c\"%s\":%s", i == 0 ? '{' : ',', keys[i].name, json);
 	}
 	return len + (size_t) snprintf(buf + len, ZKL_RECORD_SIZE - len, "%s}", record->unknown);
@@ -346,8 +369,14 @@ zkl_record_read(const char *bytes, size_t len, ZklRecord *record)
 	if (len == 0 || len > ZKL_RECORD_SIZE)
 		return false;
 	memcpy(text, bytes, len);
-	if (zkl_json_members(text, len, read_member, &reading) && reading.seen[0] && is_consistent(record))
-		return true;
-	zkl_record_init(record);
-	return false;
+	if (!zkl_json_members(text, len, read_member, &reading) || !reading.seen[0] || !is_consistent(record))
+	{
+		zkl_record_init(record);
+		return false;
+	}
+
+	/* Version 1.2 keeps these keys when it changes the mode. */
+	if (record->mode == ZKL_JOB_NO_RETRY)
+		zkl_record_clear_retry(record);
+	return true;
 }

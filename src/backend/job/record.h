@@ -54,6 +54,10 @@ typedef struct ZklRecord
 	int64_t		first_at;
 	int64_t		skipped_to;
 	bool		paused;
+	int64_t		extra;			/* an added tick that is not done; it counts
+								 * only while it equals skipped_to */
+	int64_t		retry_delay;	/* microseconds; 0 = none */
+	int64_t		max_attempts;	/* 0 = no limit */
 
 	int64_t		last_tick;		/* a copy of the progress, for zk_jobs */
 
@@ -66,6 +70,10 @@ typedef struct ZklRecord
 	int64_t		duration;		/* microseconds; 0 = not known */
 
 	int64_t		failures;		/* since the last success or skip */
+	int64_t		tried;			/* with max_attempts: those of tried_tick */
+	int64_t		tried_tick;
+	int64_t		found_dead_at;	/* with retry_delay: when an attempt was found
+								 * without its lock */
 	int64_t		error_token;	/* of the attempt that "error" describes; 0 =
 								 * it describes none */
 	int64_t		error_at;
@@ -88,10 +96,16 @@ zkl_record_is_scheduled(const ZklRecord *record)
 	return record->schedule[0] != '\0';
 }
 
+/* Removes the retry settings and their count. */
+extern void zkl_record_clear_retry(ZklRecord *record);
+
 /* Makes the record of a job about which nothing is known. */
 extern void zkl_record_init(ZklRecord *record);
 
-/* Returns the length, which is less than ZKL_RECORD_SIZE. The error is cut to fit. */
+/*
+ * Returns the length, which is less than ZKL_RECORD_SIZE. The error is cut to fit. In the
+ * longest records, keys that 1.2 does not know can be left out too.
+ */
 extern size_t zkl_record_write(const ZklRecord *record, char buf[ZKL_RECORD_SIZE]);
 
 /*

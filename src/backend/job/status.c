@@ -9,6 +9,7 @@
  */
 #include "backend/job/status.h"
 
+#include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -44,7 +45,7 @@ static bool
 attempt_is_proven_done(const ZklRecord *record)
 {
 	return record->mode != ZKL_JOB_NO_RETRY && record->token != 0 && record->tick <= record->last_tick &&
-		record->tick >= record->first_at;
+		(record->tick >= record->first_at || record->tick == record->extra);
 }
 
 /* Do the failures belong to another caller? One that has stopped failing has no claim to them. */
@@ -60,13 +61,36 @@ note_success(ZklRecord *record, uint32_t caller, int64_t now)
 {
 	record->unreported = false;
 	if (!has_other_owner(record, caller, now))
-		record->failures = record->owner = 0;
+	{
+		record->failures = record->owner = record->tried = 0;
+		record->tried_tick = record->found_dead_at = ZKL_CALENDAR_NONE;
+	}
 	zkl_turns_success(&record->turns, !zkl_record_is_scheduled(record));
+}
+
+/* Version 1.2 keeps the count when it starts another tick, and when it clears the failures. */
+static int64_t
+failures_of_tick(const ZklRecord *record)
+{
+	if (record->tried_tick != record->tick)
+		return 0;
+	return record->tried < record->failures ? record->tried : record->failures;
+}
+
+static bool
+limit_has_skipped_tick(const ZklRecord *record)
+{
+	return !record->unreported && record->tried == 0 && record->tried_tick == record->tick && record->skipped_to == record->tick;
 }
 
 static void
 count_failure(ZklRecord *record)
 {
+	if (record->unreported && record->max_attempts > 0)
+	{
+		record->tried = failures_of_tick(record) + 1;
+		record->tried_tick = record->tick;
+	}
 	record->failures += record->unreported;
 	record->unreported = false;
 }
@@ -95,6 +119,8 @@ zkl_status_start(ZklRecord *record, const ZklTurnCall *call, const char *caller,
 	record->started_at = call->now;
 	record->unreported = true;
 	record->duration = 0;
+	record->found_dead_at = ZKL_CALENDAR_NONE;
+	zkl_status_settle_extra(record);
 }
 
 void
@@ -107,13 +133,15 @@ zkl_status_report(ZklRecord *record, const ZklReport *report)
 			record->last_tick = record->tick;
 		if (report->ending == ZKL_ENDING_FAILED)
 		{
+			if (!limit_has_skipped_tick(record))
+				record->error_token = record->token;
 			count_failure(record);
-			record->error_token = record->token;
 		}
 		else if (report->ending == ZKL_ENDING_VOID)
 			record->unreported = false;
 		else
 			note_success(record, report->caller, report->now);
+		zkl_status_settle_extra(record);
 	}
 
 	/* This also replaces the text of zkl_status_abandon(). */
@@ -122,6 +150,54 @@ zkl_status_report(ZklRecord *record, const ZklReport *report)
 		set_error(record, report->error);
 		record->error_at = report->now;
 	}
+}
+
+bool
+zkl_status_is_delayed(const ZklRecord *record, int64_t tick, int64_t now)
+{
+	int64_t		failed_at;
+
+	if (record->retry_delay == 0 || record->failures == 0 || record->tick != tick || record->started_at == ZKL_CALENDAR_NONE)
+		return false;
+	failed_at = later(record->started_at + record->duration, record->found_dead_at);
+	return now - failed_at < record->retry_delay && !zkl_status_is_future(failed_at, now);
+}
+
+bool
+zkl_status_enforce_limit(ZklRecord *record)
+{
+	int64_t		failures = failures_of_tick(record);
+	char		text[ZKL_ERROR_SIZE + 64];
+
+	if (record->max_attempts == 0 || failures < record->max_attempts || record->unreported ||
+		(record->tick <= later(record->last_tick, zkl_status_floor(record)) && record->tick != record->extra))
+		return false;
+	snprintf(text, sizeof(text), "the tick is skipped after %" PRId64 " failed attempt%s; %s", failures, failures == 1 ? "" : "s",
+			 record->error);
+	zkl_status_note(record, text, record->error_at);
+	record->skipped_to = record->tick;
+	record->extra = ZKL_CALENDAR_NONE;
+	record->tried = 0;
+	return true;
+}
+
+bool
+zkl_status_has_extra(const ZklRecord *record)
+{
+	return record->extra != ZKL_CALENDAR_NONE && record->extra == record->skipped_to && record->last_tick < record->extra &&
+		record->tick <= record->extra;
+}
+
+void
+zkl_status_settle_extra(ZklRecord *record)
+{
+	bool		later_tick_failed = record->tick > record->extra && record->error_token != 0 && record->error_token == record->token;
+
+	if (record->extra == ZKL_CALENDAR_NONE || zkl_status_has_extra(record))
+		return;
+	if (record->extra == record->skipped_to && record->last_tick != record->extra && !later_tick_failed)
+		zkl_status_note(record, "a later tick has passed the added tick, which was not done", later(record->started_at, record->extra));
+	record->extra = ZKL_CALENDAR_NONE;
 }
 
 void
@@ -162,6 +238,7 @@ zkl_status_correct(ZklRecord *record, int64_t last_tick, uint32_t caller, int64_
 	record->last_tick = last_tick;
 	if ((record->unreported || record->failures > 0) && attempt_is_proven_done(record) && !has_other_owner(record, caller, now))
 		note_success(record, caller, now);
+	zkl_status_settle_extra(record);
 }
 
 int64_t
@@ -193,6 +270,9 @@ zkl_status_next_tick(const ZklRecord *record, const ZklCalendar *calendar, int64
 {
 	int64_t		position = zkl_status_position(record);
 
+	if (zkl_status_has_extra(record) && !(record->unreported && record->tick == record->extra) &&
+		zkl_calendar_closes_at(calendar, record->extra) > now)
+		return record->extra;
 	if (record->unreported && record->tick > position)
 		position = record->tick;
 	return zkl_calendar_next_open(calendar, position, now);
@@ -229,7 +309,7 @@ find_obstacle(const ZklRecord *record, const ZklCalendar *calendar, int64_t now)
 static bool
 is_overdue(const ZklRecord *record, const ZklCalendar *calendar, int64_t now)
 {
-	int64_t		waiting = zkl_calendar_next(calendar, zkl_status_position(record));
+	int64_t		waiting = zkl_status_has_extra(record) ? record->extra : zkl_calendar_next(calendar, zkl_status_position(record));
 
 	if (record->unreported && waiting == record->tick)
 		waiting = zkl_calendar_next(calendar, waiting);

@@ -48,6 +48,18 @@ extern void zkl_status_abandon(ZklRecord *record);
 extern void zkl_status_start(ZklRecord *record, const ZklTurnCall *call, const char *caller, int64_t token);
 extern void zkl_status_report(ZklRecord *record, const ZklReport *report);
 
+/* Is the retry delay of this tick still running? */
+extern bool zkl_status_is_delayed(const ZklRecord *record, int64_t tick, int64_t now);
+
+/* Skips the tick of the latest attempt if it has failed max_attempts times. Returns true if it does. */
+extern bool zkl_status_enforce_limit(ZklRecord *record);
+
+/* Is an added tick waiting to be done? It can be closed. */
+extern bool zkl_status_has_extra(const ZklRecord *record);
+
+/* Forgets an added tick that is done or skipped. One that a later tick has passed leaves a text. */
+extern void zkl_status_settle_extra(ZklRecord *record);
+
 /* Replaces the error with a text that belongs to no attempt. */
 extern void zkl_status_note(ZklRecord *record, const char *text, int64_t now);
 

@@ -77,12 +77,17 @@ put_duration(ZklRow *row, int64 length)
 static void
 put_job(FunctionCallInfo fcinfo, ZklStore *store)
 {
+	static const char *const columns[] = {
+		"name", "state", "last_tick", "next_tick", "running_tick", "last_caller", "last_started_at", "last_duration",
+		"failures", "last_error", "last_error_at", "schedule", "time_zone", "mode", "max_delay", "timeout", "first_at",
+		"skipped_to", "retry_delay", "max_attempts", NULL
+	};
 	ZklRecord  *record = &store->record;
 	TimestampTz now = GetCurrentTimestamp();
 	ZklCalendar calendar;
 	bool		has_calendar = zkl_record_is_scheduled(record) && zkl_stored_calendar(record, store->name, WARNING, &calendar);
 	ZklJobState state = zkl_status_state(store->invalid ? NULL : record, has_calendar ? &calendar : NULL, now);
-	ZklRow		row = {.n = 0};
+	ZklRow		row = {.columns = columns};
 
 	zkl_row_put_lock_name(&row, store->name);
 	zkl_row_put_text(&row, state.name);
@@ -102,6 +107,11 @@ put_job(FunctionCallInfo fcinfo, ZklStore *store)
 	put_duration(&row, record->timeout);
 	put_instant(&row, record->first_at);
 	put_instant(&row, record->skipped_to);
+	put_duration(&row, record->retry_delay);
+	if (record->max_attempts > 0)
+		zkl_row_put(&row, Int32GetDatum((int32) record->max_attempts));
+	else
+		zkl_row_put_null(&row);
 	zkl_row_finish(fcinfo, &row);
 }
 
@@ -121,6 +131,7 @@ put_item(FunctionCallInfo fcinfo, const ZklListItem *item)
 	store.exists = true;
 	store.invalid = !zkl_record_read(item->data, item->len, &store.record);
 	check_attempt(&store);
+	zkl_status_settle_extra(&store.record);
 	if (store.exists)
 		put_job(fcinfo, &store);
 }

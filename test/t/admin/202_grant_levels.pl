@@ -25,7 +25,7 @@ my %level = (
 		  SELECT:zk_locks SELECT:zk_session SELECT:zk_lock_stats SELECT:zk_lock_blockers SELECT:zk_fence_remote zk_jobs SELECT:zk_jobs)],
 	operate => [
 		qw(zk_lock_break zk_tick_reset zk_fence_reset zk_fence_once_reset zk_stats_reset SELECT:zk_fence
-		  zk_job_schedule zk_job_unschedule zk_job_pause zk_job_resume zk_job_skip)]);
+		  zk_job_schedule zk_job_unschedule zk_job_pause zk_job_resume zk_job_skip zk_job_add_tick zk_job_set_retry)]);
 my @none = qw(zk_grant zk_revoke zk_fence_remote);
 push @$_, 'zk_schedule_ticks' foreach values %level;
 push @{ $level{job} }, @{ $level{transaction} };
@@ -149,16 +149,21 @@ is(attempt("SET ROLE admin; SELECT $schema.zk_lock_break('x'), count(*) FROM $sc
 command_like([ 'zklock-run', '-q', '-d', $node->connstr('restored') . ' user=batch', qw(-g 3s x -- printenv ZKLOCK_TOKEN) ],
 	qr/^\d+$/, 'job is enough for zklock-run');
 
-# Version 1.1 lacks some objects. The update adds them to each whole level, and to nothing else.
-my $new_object = qr/zk_job_(?!run$)|zk_jobs|zk_schedule_ticks/;
-sql($node, "CREATE DATABASE $_") foreach qw(updated restored_update);
-sql($node, qq{CREATE SCHEMA $schema; CREATE EXTENSION zklock SCHEMA $schema VERSION '1.1'}, 'updated');
-foreach my $level (sort keys %level)
+# Older versions lack some objects. The update adds them to each whole level, and to nothing else.
+my %new_objects = ('1.1' => qr/zk_job_(?!run$)|zk_jobs|zk_schedule_ticks/, '1.2' => qr/zk_job_add_tick|zk_job_set_retry/);
+sql($node, qq{CREATE ROLE "old $_"}) foreach keys %level;
+foreach my $version (sort keys %new_objects)
 {
-	sql($node, qq{CREATE ROLE "old $level"; SELECT $schema.zk_grant('old $level', '$level')}, 'updated');
-	is(privileges_of("old $level", 'updated'), set(grep { !/$new_object/ } @{ $level{$level} }), "$level can be granted before the update");
-}
-sql($node, <<"END", 'updated');
+	my $new_object = $new_objects{$version};
+	my ($updated, $restored) = map { "${_}_$version" =~ tr/./_/r } qw(updated restored);
+	sql($node, "CREATE DATABASE $_") foreach $updated, $restored;
+	sql($node, qq{CREATE SCHEMA $schema; CREATE EXTENSION zklock SCHEMA $schema VERSION '$version'}, $updated);
+	foreach my $level (sort keys %level)
+	{
+		sql($node, qq{SELECT $schema.zk_grant('old $level', '$level')}, $updated);
+		is(privileges_of("old $level", $updated), set(grep { !/$new_object/ } @{ $level{$level} }), "$level can be granted before the update");
+	}
+	sql($node, <<"END", $updated);
 SELECT $schema.zk_grant('batch', 'fence'), $schema.zk_grant('batch', 'monitor'), $schema.zk_revoke('batch', 'monitor');
 SELECT $schema.zk_grant('admin', 'operate');
 REVOKE EXECUTE ON FUNCTION $schema.zk_waits FROM admin;
@@ -168,14 +173,15 @@ ALTER EXTENSION zklock UPDATE;
 ALTER DEFAULT PRIVILEGES REVOKE ALL ON FUNCTIONS FROM other;
 ALTER DEFAULT PRIVILEGES REVOKE ALL ON TABLES FROM other, PUBLIC;
 END
-is(privileges_of('batch', 'updated'), of_levels('fence'), 'a level can be revoked before the update');
-unlike(privileges_of('admin', 'updated'), $new_object, 'a part of a level gets nothing from the update');
-is(privileges_of('other', 'updated'), '', 'nor do default privileges');
-command_ok([ 'pg_dump', '-Fc', '-f', $dump, $node->connstr('updated') ], 'pg_dump after the update');
-command_ok([ 'pg_restore', '--exit-on-error', '-d', $node->connstr('restored_update'), $dump ], 'pg_restore');
-foreach my $database (qw(updated restored_update))
-{
-	is(privileges_of("old $_", $database), of_levels($_), "$database: $_ is whole") foreach sort keys %level;
+	is(privileges_of('batch', $updated), of_levels('fence'), 'a level can be revoked before the update');
+	unlike(privileges_of('admin', $updated), $new_object, 'a part of a level gets nothing from the update');
+	is(privileges_of('other', $updated), '', 'nor do default privileges');
+	command_ok([ 'pg_dump', '-Fc', '-f', $dump, $node->connstr($updated) ], 'pg_dump after the update');
+	command_ok([ 'pg_restore', '--exit-on-error', '-d', $node->connstr($restored), $dump ], 'pg_restore');
+	foreach my $database ($updated, $restored)
+	{
+		is(privileges_of("old $_", $database), of_levels($_), "$database: $_ is whole") foreach sort keys %level;
+	}
 }
 
 # A target needs no preloading.

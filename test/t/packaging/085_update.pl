@@ -148,11 +148,22 @@ END
 SELECT zk_fence_once('kept', '2020-01-01Z', 7);
 GRANT EXECUTE ON FUNCTION zk_session(), zk_lock_chain(text, integer) TO "Dash board";
 END
+	my $has_jobs = ZkRelease::version_of($release) eq '1.2';
+	sql($node, <<'END', $database) if $has_jobs;
+SELECT zk_job_schedule('kept', '@yearly', timeout => '1 h');
+CREATE VIEW my_jobs AS SELECT * FROM zk_jobs;
+CREATE VIEW my_job_rows AS SELECT * FROM zk_jobs();
+ALTER VIEW zk_jobs SET (security_barrier);
+GRANT EXECUTE ON FUNCTION zk_jobs() TO admin WITH GRANT OPTION;
+SET ROLE admin;
+GRANT EXECUTE ON FUNCTION zk_jobs() TO "Dash board";
+END
+	my $job = $has_jobs ? sql($node, 'TABLE zk_jobs', $database) : '';
 	check_program($database, $release, 'before the update');
 
 	my @views = qw(zk_locks zk_session zk_lock_stats zk_lock_blockers);
 	my %columns = map { $_ => columns_of($database, $_) } @views;
-	my $granted = '^zk_(lock_acquire|locks|lock_queue|lock_stats|lock_stats_total|lock_blockers)(\(\))?$';
+	my $granted = '^zk_(lock_acquire|locks|lock_queue|lock_stats|lock_stats_total|lock_blockers' . ($has_jobs ? '|jobs' : '') . ')(\(\))?$';
 	my $privileges = privileges_of($database, $granted);
 	my $holder = ZkTest::Session->new($node, database => $database);
 	my $held = $holder->query(q{SELECT zk_lock_acquire('held') FROM zk_session});
@@ -165,14 +176,20 @@ END
 	like(columns_of($database, $_), qr/^\Q$columns{$_}\E(?:,|$)/, "$release: $_ keeps its order of columns") foreach @views;
 	is(privileges_of($database, $granted), $privileges, "$release: grants, their grantors and revocations stay");
 	is(sql($node, q{SELECT reloptions FROM pg_class WHERE relname = 'zk_lock_stats'}, $database), '{security_barrier=true}', "$release: a view keeps its options");
-	my $kept = q{SELECT string_agg(proname, ' ' ORDER BY proname) FROM pg_proc WHERE proname ~ '^zk_.*_1_0$'};
-	is(sql($node, $kept, $database), ZkRelease::version_of($release) eq '1.0' ? 'zk_lock_queue_1_0 zk_session_1_0' : '',
+	my $kept = q{SELECT string_agg(proname, ' ' ORDER BY proname) FROM pg_proc WHERE proname ~ '^zk_.*_1_\d$'};
+	is(sql($node, $kept, $database), { '1.0' => 'zk_lock_queue_1_0 zk_session_1_0', '1.2' => 'zk_jobs_1_2' }->{ ZkRelease::version_of($release) } // '',
 		"$release: only old functions that a view needs stay");
 
 	sql($node, "CREATE DATABASE restored_$release");
 	sql($node, dump_of($database), "restored_$release");
 	is(privileges_of("restored_$release", '^zk_'), privileges_of($database, '^zk_'), "$release: a dump has all grants");
 	check_program("restored_$release", $release, 'dumped and restored');
+	if ($has_jobs)
+	{
+		is(sql($node, 'TABLE my_jobs; TABLE my_job_rows; TABLE zk_jobs', $_), "$job\n$job\n$job||", "$release: the views of jobs in $_")
+		  foreach $database, "restored_$release";
+		is(sql($node, q{SELECT reloptions FROM pg_class WHERE relname = 'zk_jobs'}, $database), '{security_barrier=true}', "$release: zk_jobs keeps its options");
+	}
 
 	sql($node, 'DROP OWNED BY "Dash board", admin', $database);
 	unlike(privileges_of($database, '^zk_'), qr/admin/, "$release: DROP OWNED finds the copied grants");
