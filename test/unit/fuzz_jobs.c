@@ -4,7 +4,8 @@
  *	  libFuzzer target: schedules with their calendar, and job records.
  *
  * The input is tried as a job record. Its first 10 bytes then choose an instant and a clock change,
- * and the rest is tried as a schedule.
+ * and the rest is tried as a schedule. A second reader of cron fields checks that the stored spelling
+ * has the values of the given one.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -13,7 +14,9 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 
+#include "backend/job/spelling.h"
 #include "backend/job/status.h"
 
 #define HEAD	10
@@ -44,6 +47,73 @@ offset_at(int64_t instant, void *arg, int64_t *until)
 	return instant < zone->change ? 0 : zone->shift;
 }
 
+/* Reads a number or a name of any length. */
+static long
+read_value(char **at, ZklCronField field)
+{
+	const char *names = field == ZKL_CRON_MONTH ? "---janfebmaraprmayjunjulaugsepoctnovdec" : "sunmontuewedthufrisat";
+	long		value = 0;
+
+	if (**at >= '0' && **at <= '9')
+		return strtol(*at, at, 10);
+	while (strncasecmp(names + 3 * value, *at, 3) != 0)
+		MUST(names[3 * ++value] != '\0');
+	*at += strcspn(*at, ",-/#");
+	return value;
+}
+
+/* Returns the values of a field of an accepted expression. */
+static uint64_t
+read_field(char *at, ZklCronField field)
+{
+	static const long low[] = {0, 0, 1, 1, 0};
+	static const long high[] = {59, 23, 31, 12, 7};
+	uint64_t	values = 0;
+
+	do
+	{
+		bool		all = *at == '*' || *at == '?';
+		long		from = all ? low[field] : read_value(&at, field);
+		long		to = all || *at == '/' ? high[field] : from;
+		long		step = 1;
+
+		at += all;
+		if (*at == '-')
+		{
+			at++;
+			to = read_value(&at, field);
+		}
+		if (*at == '/')
+			step = strtol(at + 1, &at, 10);
+		for (long value = from; value <= (to < from ? 7 : to); value += step)
+			values |= UINT64_C(1) << (field == ZKL_CRON_WEEKDAY ? value % 7 : value);
+	} while (*at++ == ',');
+	return values;
+}
+
+static void
+compare_fields(const char *text, const ZklCron *cron)
+{
+	char		copy[ZKL_SCHEDULE_MAX + 1];
+	char	   *rest = NULL;
+	bool		any_day = false;
+
+	snprintf(copy, sizeof(copy), "%s", text);
+	for (ZklCronField field = ZKL_CRON_MINUTE; field < ZKL_CRON_FIELDS; field++)
+	{
+		char	   *word = strtok_r(field == ZKL_CRON_MINUTE ? copy : NULL, " \t\r\n", &rest);
+
+		MUST(word != NULL);
+		if (field == ZKL_CRON_DAY || field == ZKL_CRON_WEEKDAY)
+			any_day |= *word == '*' || *word == '?';
+		if (field == ZKL_CRON_DAY && strchr("$Ll", *word) != NULL)
+			MUST(cron->last_day);
+		else
+			MUST(cron->values[field] == read_field(word, field));
+	}
+	MUST(cron->both_days == any_day);
+}
+
 static void
 try_schedule(const uint8_t *head, const char *text)
 {
@@ -56,13 +126,14 @@ try_schedule(const uint8_t *head, const char *text)
 	int64_t		next;
 	Zone		zone;
 
-	if (!zkl_pattern_parse(text, &calendar.pattern, &fault))
+	if (!zkl_spelling_parse(text, normal, &calendar.pattern, &fault))
 	{
 		MUST(fault.reason != NULL);
 		return;
 	}
 	MUST(calendar.pattern.is_cron || zkl_period_is_valid(calendar.pattern.every));
-	zkl_pattern_normalize(text, normal);
+	if (calendar.pattern.is_cron && normal[0] != '@')
+		compare_fields(text, &calendar.pattern.cron);
 	MUST(zkl_pattern_parse(normal, &again, &fault) && zkl_pattern_equal(&again, &calendar.pattern));
 
 	memcpy(&random, head, sizeof(random));
@@ -89,7 +160,8 @@ try_record(const char *bytes, size_t size)
 	if (!zkl_record_read(bytes, size, &record))
 		return;
 	zkl_status_abandon(&record);
-	if (!zkl_turns_yield(&record.turns, &call))
+	(void) zkl_status_enforce_limit(&record);
+	if (!zkl_status_is_delayed(&record, 0, 0) && !zkl_turns_yield(&record.turns, &call))
 		zkl_status_start(&record, &call, "a", 1);
 	MUST(zkl_record_write(&record, first) < ZKL_RECORD_SIZE);
 	MUST(zkl_record_read(first, strlen(first), &record));

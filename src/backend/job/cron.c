@@ -38,9 +38,9 @@ typedef struct Field
 } Field;
 
 static const Field fields[ZKL_CRON_FIELDS] = {
-	{"minute", 0, 59, "", "A value must be a number from 0 to 59.", "A step must be a number from 1 to 59."},
-	{"hour", 0, 23, "", "A value must be a number from 0 to 23.", "A step must be a number from 1 to 23."},
-	{"day of month", 1, 31, "", "A value must be a number from 1 to 31. A \"$\" alone means the last day.",
+	{"minute", 0, 59, "", "A value must be a number from 0 to 59.", "A step must be a number from 1 to 59. For a longer period, write an interval such as \"90 minutes\"."},
+	{"hour", 0, 23, "", "A value must be a number from 0 to 23.", "A step must be a number from 1 to 23. For a longer period, write an interval such as \"36 hours\"."},
+	{"day of month", 1, 31, "", "A value must be a number from 1 to 31. An \"L\" or \"$\" alone means the last day.",
 	"A step must be a number from 1 to 31."},
 	{"month", 1, 12, "janfebmaraprmayjunjulaugsepoctnovdec",
 	"A value must be a number from 1 to 12, or a name such as \"jan\".", "A step must be a number from 1 to 12."},

@@ -3,7 +3,8 @@
  * cron.h
  *	  Parse the text of a schedule: five cron fields, a macro, or an interval.
  *
- * This file is pure. calendar.h computes the ticks of the result.
+ * This is the grammar of stored schedules; spelling.h accepts more. This file is pure. calendar.h
+ * computes the ticks of the result.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -54,11 +55,12 @@ typedef struct ZklPattern
 	ZklPeriod	every;
 } ZklPattern;
 
-/* Both strings are constants. */
+/* All strings are constants. */
 typedef struct ZklPatternFault
 {
 	const char *field;			/* NULL if the text as a whole is wrong */
 	const char *reason;			/* a sentence */
+	const char *hint;			/* the right form, or NULL */
 } ZklPatternFault;
 
 /* Parses any string. Returns false, and sets *fault, if it is not a schedule. */

@@ -17,6 +17,12 @@
 
 #define EPOCH_SECONDS	((int64) (POSTGRES_EPOCH_JDATE - UNIX_EPOCH_JDATE) * SECS_PER_DAY)
 
+bool
+zkl_zone_is_utc(const char *name)
+{
+	return pg_strcasecmp(name, "UTC") == 0 || pg_strcasecmp(name, "GMT") == 0;
+}
+
 /*
  * Abbreviations ignore daylight saving time, and offsets count westwards. pg_tzset() takes any
  * unknown name with a digit for such an offset, so digits are refused.
@@ -27,7 +33,7 @@ zkl_zone_lookup(const char *name)
 	static const char allowed[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz/_-";
 	pg_tz	   *zone = NULL;
 
-	if (pg_strcasecmp(name, "UTC") == 0)
+	if (zkl_zone_is_utc(name))
 		zone = pg_tzset_offset(0);
 	else if (strchr(name, '/') != NULL && name[strspn(name, allowed)] == '\0' && strlen(name) < ZKL_ZONE_SIZE)
 		zone = pg_tzset(name);

@@ -15,7 +15,10 @@
 
 #include "backend/job/calendar.h"
 
-/* Returns the zone, or NULL unless the name is "UTC" or one such as "Europe/Berlin". */
+/* Is the name "UTC" or "GMT"? */
+extern bool zkl_zone_is_utc(const char *name);
+
+/* Returns the zone, or NULL unless the name is one of those or one such as "Europe/Berlin". */
 extern pg_tz *zkl_zone_lookup(const char *name);
 
 /* The same, but raises 22023. */

@@ -17,6 +17,7 @@
 #include "backend/args.h"
 #include "backend/functions.h"
 #include "backend/job/schedule.h"
+#include "backend/job/spelling.h"
 #include "backend/job/stored.h"
 #include "backend/messages.h"
 
@@ -25,30 +26,33 @@
 
 ZKL_SQL_FUNCTION(zkl_schedule_ticks);
 
-static ZklPattern
-parse_schedule(const char *schedule)
+/* Sets "stored" to the spelling for the record. */
+static void
+parse_schedule(const char *schedule, char stored[ZKL_SCHEDULE_MAX + 1])
 {
 	ZklPattern	pattern;
 	ZklPatternFault fault;
 	int			shown = pg_mbcliplen(schedule, (int) strlen(schedule), ZKL_SCHEDULE_MAX);
 
-	if (!zkl_pattern_parse(schedule, &pattern, &fault))
+	if (!zkl_spelling_parse(schedule, stored, &pattern, &fault))
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 fault.field != NULL ?
 				 errmsg("invalid %s in schedule \"%.*s\"", fault.field, shown, schedule) :
 				 errmsg("invalid schedule \"%.*s\"", shown, schedule),
-				 errdetail_internal("%s", fault.reason)));
-	return pattern;
+				 errdetail_internal("%s", fault.reason),
+				 fault.hint != NULL ? errhint("%s", fault.hint) : 0));
 }
 
 static ZklCalendar
 make_calendar(const ZklRecord *record, pg_tz *zone)
 {
 	ZklCalendar calendar = {.max_delay = record->max_delay, .offset_at = zkl_zone_offset_at, .zone = zone};
+	ZklPatternFault fault;
 	int64_t		unused;
 
-	calendar.pattern = parse_schedule(record->schedule);
+	/* The schedule was checked when the record was read or set. */
+	(void) zkl_pattern_parse(record->schedule, &calendar.pattern, &fault);
 	if (record->first_at == DT_NOBEGIN)
 		calendar.first_at = calendar.pattern.is_cron ? ZKL_CALENDAR_BEGIN : 0;
 	else if (calendar.pattern.is_cron)
@@ -71,10 +75,9 @@ zkl_stored_set(ZklRecord *record, const char *schedule, const char *time_zone)
 	ZklCalendar calendar;
 	pg_tz	   *zone;
 
-	(void) parse_schedule(schedule);
+	parse_schedule(schedule, record->schedule);
 	zone = zkl_zone_find(time_zone);
-	zkl_pattern_normalize(schedule, record->schedule);
-	strlcpy(record->zone, pg_strcasecmp(time_zone, "UTC") == 0 ? "UTC" : pg_get_timezone_name(zone), sizeof(record->zone));
+	strlcpy(record->zone, zkl_zone_is_utc(time_zone) ? "UTC" : pg_get_timezone_name(zone), sizeof(record->zone));
 
 	calendar = make_calendar(record, zone);
 	if (zkl_calendar_next(&calendar, from - 1) > from + FIRST_TICK_WITHIN)

@@ -26,13 +26,16 @@ foreach my $line (split /\n/, known_ticks())
 }
 
 my @refused = (
-	'0 22-2 * * *', '0 0 * * fri-mon', '0 0 ? * mon', '0 0 1 * ?', '0 0 * * 5L', '0 0 15W * *',
+	'0 22-2 * * *', '0 0 * * fri-mon', '0 0 ? * 2', '? 0 1 * *', '0 0 * * 5L', '0 0 15W * *',
 	'0 0 * * $', '0 0 * * mon#0', '0 0 1 * mon#1', '0 0 * * mon#1,fri', '0 0 2 * * * 2027', '0 2 * *',
-	'60 * * * *', '0 24 * * *', '0 0 32 * *', '0 0 1 13 *', '*/0 * * * *', '*/60 * * * *',
+	'60 * * * *', '0 24 * * *', '0 0 32 * *', '0 0 1 13 *', '*/0 * * * *', '*/90 * * * *',
 	'0, * * * *', '0;30 * * * *', '0 0 31 4,6 *', '@reboot', '0 seconds', '30',
 	'1 day 1 hour', '1.5 hours',
-	'', '5/15 * * * *', '0 0 L * *', '0 0 30 2 *', '9000 months', '0' x 121 . ' * * * *');
+	'', '0 0 * * 1/2', '0 0 1,L * *', '0 0 30 2 *', '9000 months', '0' x 121 . ' * * * *');
 like($session->query("SELECT zk_schedule_ticks('$_', 'UTC', now(), 1)"), qr/ERROR:  22023: /, "'$_' is refused") foreach @refused;
+like($session->query(q{SELECT zk_schedule_ticks('@every 5m', 'UTC', now(), 1)}), qr/HINT:  Write it as in '5 minutes'/, 'a refusal shows the right form');
+is($session->query(q{SELECT array(SELECT zk_schedule_ticks('0/20 */24 L June ?', 'GMT', now(), 9)) = array(SELECT zk_schedule_ticks('0,20,40 0 30 6 *', 'UTC', now(), 9))}),
+	't', 'the spellings of other schedulers');
 
 like(answer($node, "SELECT zk_schedule_ticks($_->[0])"), $_->[1], $_->[0])
   foreach [ q{'0 0 * 13 *', 'UTC', now(), 1}, qr/22023: invalid month in schedule "0 0 \* 13 \*"\nDETAIL:  A value must be a number from 1 to 12/ ],
