@@ -60,11 +60,10 @@ static void
 note_success(ZklRecord *record, uint32_t caller, int64_t now)
 {
 	record->unreported = false;
-	if (!has_other_owner(record, caller, now))
-	{
-		record->failures = record->owner = record->tried = 0;
-		record->tried_tick = record->found_dead_at = ZKL_CALENDAR_NONE;
-	}
+	if (has_other_owner(record, caller, now))
+		return;
+	record->failures = record->owner = record->tried = 0;
+	record->tried_tick = record->found_dead_at = ZKL_CALENDAR_NONE;
 	zkl_turns_success(&record->turns, !zkl_record_is_scheduled(record));
 }
 
