@@ -221,7 +221,7 @@ cmp_ok($audit{unprotected}{repeated}, '>', 0, 'without the lock and the fence, t
 is($observer->query("SELECT count(*) FROM entry WHERE mod(extract(epoch FROM tick) - $first, 2) <> 0"), 0, 'every row has a tick of the schedule');
 cmp_ok(scalar(grep { /^fault/ } keys %count), '>', 0, 'faults have struck');
 
-# A call in a pause runs nothing, but corrects last_tick.
+# A call in a pause runs nothing, but corrects last_tick unless the job has a target.
 sub compare_with_ledger
 {
 	my ($job) = @_;
@@ -229,8 +229,9 @@ sub compare_with_ledger
 	my $newest = "FROM ledger.entry WHERE job = '$job' ORDER BY tick DESC LIMIT 1";
 	is(sql($servers[0], "SELECT zk_job_pause('$job'); $call{$job}"), "t\npaused|", "$job: a last pause");
 
+	# With a target, a lost report leaves last_tick behind.
 	# Without a target, the row of an interrupted attempt precedes its tick record (retry) or is missing (once).
-	my $difference = { 'stored-target' => qr/^0\|$/, 'stored-retry' => qr/^(?:0|-2)\|$/, 'stored-once' => qr/^\d+\|$/ };
+	my $difference = { 'stored-target' => qr/^(?:0|-2)\|$/, 'stored-retry' => qr/^(?:0|-2)\|$/, 'stored-once' => qr/^\d+\|$/ };
 	like(sql($_, "SELECT extract(epoch FROM last_tick - (SELECT tick $newest))::int, running_tick $row"),
 		$difference->{$job}, "$job: last_tick agrees with the ledger on " . $_->name) foreach @servers;
 

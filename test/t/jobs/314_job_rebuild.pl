@@ -18,10 +18,10 @@ my ($t0, $t1, $t2) = map { tick($_) } 0 .. 2;
 
 sql($node, join ';', 'CREATE TABLE ran (job text, tick timestamptz)',
 	(map { schedule_hourly($_, q{max_delay => '36 h', timeout => '2 h'}) } qw(half new paused skipped)),
-	q{SELECT zk_job_pause('paused')}, "SELECT zk_job_skip('skipped', '$t1')", q{SELECT zk_job_schedule('later', '0 0 29 2 *', 'Europe/Berlin', 'no retry')});
+	q{SELECT zk_job_pause('paused'), zk_job_set_retry('new', '90 s', 4)}, "SELECT zk_job_skip('skipped', '$t1')", q{SELECT zk_job_schedule('later', '0 0 29 2 *', 'Europe/Berlin', 'no retry')});
 like(answer($node, run_due('half', "SELECT 1 / (\$1 = '$t0')::int")), qr/22012/, 'a job has done only its first tick');
 
-my $settings = q{SELECT name, state = 'paused', next_tick, schedule, time_zone, mode, max_delay, timeout, first_at FROM zk_jobs ORDER BY name};
+my $settings = q{SELECT name, state = 'paused', next_tick, schedule, time_zone, mode, max_delay, timeout, first_at, retry_delay, max_attempts FROM zk_jobs ORDER BY name};
 my $before = sql($node, $settings);
 sql($node, $block{'save-jobs'});
 
@@ -36,6 +36,9 @@ wait_for_lease($node);
 is(sql($node, $settings), '', 'another root has no jobs');
 sql($node, $block{'restore-jobs'});
 is(sql($node, $settings), $before, 'they are restored there');
+
+sql($node, 'ALTER TABLE saved_jobs DROP retry_delay, DROP max_attempts;' . $block{'restore-jobs'});
+is(sql($node, $settings), $before =~ s/00:01:30\|4/|/r, 'so is a table that version 1.2 has saved');
 
 sql($node, run_due($_, "INSERT INTO ran VALUES ('$_', \$1)")) foreach qw(half later new paused skipped);
 is(sql($node, 'SELECT * FROM ran ORDER BY 1, 2'), "half|$t1\nhalf|$t2\nnew|$t0\nnew|$t1\nnew|$t2\nskipped|$t2", 'exactly the open ticks run');

@@ -74,6 +74,9 @@ foreach my $old (@modes)
 $s->query(plain('closed', 'target'));
 is($s->query(schedule_hourly('closed', q{max_delay => '1 min'})), $t3, 'closed ticks are no obstacle');
 is($s->query(schedule_hourly('closed', $catch_up) . ';' . due('closed', 'retry')), "$t3\nnot due|", 'and stay closed');
+$s->query(plain('undone', 'no retry') . "; SELECT zk_job_schedule('undone', '1 second', mode => 'target', $catch_up)");
+like($s->query(q{SELECT zk_job_skip('undone', '-infinity')}) . job($node, 'undone', 'skipped_to'), qr/NOTICE: .* still skips.*\Q$t2\E\z/s,
+	'undoing a skip does not open the ticks of the other mode');
 $s->query(plain('moved', 'target') . "; SELECT zk_tick_reset('moved', '$t2')");
 is($s->query(schedule_hourly('moved', $catch_up)), $t3, 'nor are ticks that the operator has recorded in the new place');
 

@@ -1,0 +1,238 @@
+# Stored jobs under the random faults of ZkFaults, while operators change them. Three servers have
+# clocks that are 5 s apart, and the third one runs version 1.2 if its sources are there.
+#
+# Two jobs get random schedules, modes and skips, and are unscheduled and scheduled again. No tick may
+# start again because of that. Three others keep their mode, get added ticks, and have a retry delay
+# and a limit. Their command always fails for some ticks. Each mode must keep its promise.
+#
+# JOBS_SECONDS (default 60) is the duration of the faults, and JOBS_SEED chooses them. test/long/jobs
+# runs this file with the old sources.
+#
+# Tier: long.
+
+use strict;
+use warnings;
+
+use Test::More;
+use Time::HiRes qw(time sleep);
+use ZkFaults;
+use ZkJobs qw(start_ledger link_ledger);
+use ZkRelease;
+use ZkSchedules qw(run_due);
+use ZkTest;
+
+plan skip_all => 'an instrumented server has its own preloaded library' unless ZkTest::Clock->possible;
+
+use constant { PERIOD => 4, MAX_ATTEMPTS => 3 };
+
+my $seconds = $ENV{JOBS_SECONDS} // 60;
+my $seed = $ENV{JOBS_SEED} // 1;
+my $sources = ($ENV{ZKLOCK_WORK} // '') . '/other/efe5f75';
+my $release = -d $sources ? ZkRelease->new->install_from($sources) : undef;
+srand $seed;
+
+my ($zk, $conf) = start_chaos_coordinator(0);
+my $ledger = start_ledger(<<'END', 'timezone = UTC');
+CREATE TABLE entry (job text, tick timestamptz, in_target boolean, at timestamptz);
+CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.at = clock_timestamp(); RETURN NEW; END $$;
+CREATE TRIGGER stamp BEFORE INSERT ON entry FOR EACH ROW EXECUTE FUNCTION stamp();
+CREATE TABLE finished (job text, tick timestamptz, at timestamptz DEFAULT clock_timestamp());
+END
+
+sub start_server
+{
+	my ($name, $ahead, $installation) = @_;
+	my $clock = ZkTest::Clock->new;
+	$clock->shift_by($ahead);
+	local %ENV = (%ENV, $clock->environment);
+	my $settings = "$conf\ntimezone = UTC\n";
+	my $server = $installation ? $installation->node($name) : zk_server($name, $zk, conf => $settings);
+	if ($installation)
+	{
+		$settings .= "zklock.server_tick_time = 500ms\n" unless on_etcd();
+		$server->append_conf('postgresql.conf',
+			"shared_preload_libraries = 'zklock'\nzklock.hosts = '@{[ $zk->hosts ]}'\nzklock.server_name = '$name'\nmax_connections = 60\n$settings");
+		$server->start;
+		sql($server, 'CREATE EXTENSION zklock');
+		wait_for_lease($server);
+	}
+	link_ledger($server, $ledger);
+	sql($server, <<'END');
+CREATE FUNCTION poison(tick timestamptz) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	IF extract(epoch FROM tick) % 11 = 0 THEN
+		RAISE 'this tick always fails';
+	END IF;
+END $$
+END
+	return $server;
+}
+my @servers = (start_server('a', 5), start_server('b', 0), start_server('c', -5, $release));
+note "seed $seed, $seconds seconds, server c has " . sql($servers[2], q{SELECT extversion FROM pg_extension WHERE extname = 'zklock'});
+
+my $first = int time;
+my %modes = ('change-once' => [ 'no retry', 'target' ], 'change-any' => [ 'retry', 'no retry', 'target' ]);
+my %fixed = ('add-target' => 'target', 'add-retry' => 'retry', 'add-once' => 'no retry');
+my %mode = (%fixed, map { ($_ => 'no retry') } keys %modes);
+foreach my $job (sort keys %mode)
+{
+	sql($servers[1], "SELECT zk_job_schedule('$job', '@{[ PERIOD ]} seconds', 'UTC', '$mode{$job}', '1 day', '6 s', to_timestamp($first))");
+	sql($servers[1], "SELECT zk_job_set_retry('$job', '0.5 s', @{[ MAX_ATTEMPTS ]})") if $mode{$job} ne 'no retry';
+}
+
+my $observer = ZkTest::Session->new($ledger);
+my (%count, %added, @violations);
+
+# Without a target the row is committed early, so that the ledger also counts runs that fail later.
+sub next_call
+{
+	my ($client) = @_;
+	my $job = $client->{job};
+	my $in_target = ($mode{$job} eq 'target' xor $modes{$job} && chance(15));
+	my $work = "INSERT INTO ledger.entry VALUES ('$job', \$1, " . ($in_target ? 'true)' : 'false); COMMIT');
+	$work = $mode{$job} eq 'no retry' ? "$work; SELECT poison(\$1)" : "SELECT poison(\$1); $work" if $fixed{$job};
+	return run_due($job, "$work; SELECT pg_sleep(random() * random())", $in_target ? q{target => 'ledger.zk_fence_remote'} : ());
+}
+
+sub after_call
+{
+	my ($client, $answer) = @_;
+	my ($tick) = $answer =~ /^done\|(.+)$/m or return;
+	$observer->query("INSERT INTO finished VALUES ('$client->{job}', '$tick')");
+	return;
+}
+
+sub next_addition { my ($client) = @_; return "SELECT 'added', zk_job_add_tick('$client->{job}')"; }
+
+sub after_addition
+{
+	my ($client, $answer) = @_;
+	$added{ $client->{job} }{$1} = 1 if $answer =~ /^added\|(.*\.\d+\+00)$/m;
+	$client->{free_at} = time + rand 6;
+	return;
+}
+
+# The ticks of a target are unknown after zk_job_unschedule. As the manual says, the operator then keeps
+# other modes from starting in the past of that target, which includes the fastest clock.
+sub next_change
+{
+	my ($client) = @_;
+	my $job = $client->{job};
+	my $mode = $client->{mode} = pick(@{ $modes{$job} });
+	my $first_at = pick('NULL', 'now()', q{date_trunc('second', now()) + '1 s'}, q{date_trunc('second', now()) - '20 s'}, "to_timestamp($first)");
+	$client->{target_until} = time + 10 if $client->{may_be_target};
+	$client->{may_be_target} = 1 if $mode eq 'target';
+	$first_at = "greatest($first_at, to_timestamp(" . int($client->{known_from}) . '))' if $mode ne 'target' && $client->{known_from};
+	my $schedule = sprintf "SELECT 'changed', zk_job_schedule('%s', '%d seconds', 'UTC', '%s', '%s', '6 s', %s)", $job, pick(1, 2, 3), $mode,
+	  pick('3 s', '30 s', '1 day'), $first_at;
+	return $schedule if $client->{unscheduled};
+	if (chance(15))
+	{
+		@$client{qw(unscheduled known_from)} = (1, $client->{target_until});
+		return "SELECT 'unscheduled', zk_job_unschedule('$job')";
+	}
+	return "SELECT 'skipped', zk_job_skip('$job', now())" if chance(15);
+	return chance(50) ? $schedule : "BEGIN; SELECT pg_sleep(3); $schedule; COMMIT";
+}
+
+sub after_change
+{
+	my ($client, $answer) = @_;
+	$count{$1}++ if $answer =~ /^(changed|unscheduled|skipped)\|/m;
+	$count{'refused to repeat'}++ if $answer =~ /could repeat ticks/;
+	return unless $answer =~ /^changed\|/m;
+	$mode{ $client->{job} } = $client->{mode};
+	@$client{qw(unscheduled may_be_target free_at)} = (0, $client->{mode} eq 'target', time + 2 + rand 6);
+	return;
+}
+
+# Advances a client without waiting for its statement.
+sub drive
+{
+	my ($client, $may_start) = @_;
+	if (defined $client->{sql})
+	{
+		my $answer = $client->{session}->wait(0) // return;
+		my @errors = $answer =~ /ERROR:  (\w{5})/g;
+		$count{"error $_"}++ foreach @errors;
+		my $forbidden = $modes{ $client->{job} } ? qr/^(?:XX|25(?!P02)|2D|0A)/ : qr/^(?:XX|42(?!501)|22|25|2D|0A)/;
+		push @violations, "$client->{job}: $answer" if $answer =~ /lacks the finished tick/ || grep { /$forbidden/ } @errors;
+		@$client{qw(sql free_at)} = (undef, time + rand 0.8);
+		$client->{after}->($client, $answer);
+		$client->{session} = undef if $client->{session}{ended};
+	}
+	return if !$may_start || time < $client->{free_at};
+	$client->{session} //= eval { ZkTest::Session->new($client->{server}) };
+	$client->{free_at} = time + 0.3;
+	$client->{session}->send($client->{sql} = $client->{next}->($client)) if $client->{session};
+	return;
+}
+
+sub client { my ($server, $job, $next, $after) = @_; return { server => $server, job => $job, next => $next, after => $after, free_at => 0 }; }
+my @callers;
+foreach my $server (@servers)
+{
+	push @callers, map { client($server, $_, \&next_call, \&after_call) } sort keys %mode;
+}
+my @clients = (
+	@callers,
+	(map { client($servers[1], $_, \&next_change, \&after_change) } sort keys %modes),
+	map { client($servers[0], $_, \&next_addition, \&after_addition) } sort keys %fixed);
+
+begin_faults(servers => \@servers, clients => \@clients, count => \%count);
+while (time < $first + $seconds)
+{
+	drive($_, 1) foreach @clients;
+	advance_faults();
+	sleep 0.01;
+}
+end_faults();
+$zk->wait_for_quorum;
+make_room() if on_etcd();
+
+my $last = $first + $seconds;
+my $caught_up = poll_until(
+	sub {
+		drive($_, $_->{next} == \&next_call) foreach @clients;
+		return $observer->query("SELECT count(DISTINCT job) FROM entry WHERE job LIKE 'add-%' AND tick > to_timestamp($last + 10)") == keys %fixed;
+	},
+	90 + $seconds / 2);
+ok(defined $caught_up, 'the jobs catch up when the faults end');
+ok(defined poll_until(sub { drive($_, 0) foreach @clients; return !grep { defined $_->{sql} } @clients }), 'every call ends');
+is(scalar @violations, 0, 'no call raises an unexpected error or warning') or diag join "\n", splice @violations, 0, 10;
+
+sub repeated
+{
+	my ($job, $condition) = @_;
+	return $observer->query("SELECT tick FROM entry WHERE job = '$job' GROUP BY tick HAVING count(*) > 1 AND $condition ORDER BY tick");
+}
+is(repeated($_, 'true'), '', "$_: no tick ran twice") foreach qw(change-once add-target add-once);
+is(repeated('change-any', 'bool_or(in_target)'), '', 'change-any: no tick of mode target ran again');
+is($observer->query('SELECT job, tick FROM entry e JOIN finished f USING (job, tick) WHERE e.at > f.at'), '', 'no tick started after it was done');
+is($observer->query("SELECT count(DISTINCT in_target) FROM entry WHERE job = '$_'"), 2, "$_: ticks ran with and without a target") foreach sort keys %modes;
+
+# A missing tick must have reached the limit. A server of 1.2 can also pass an added one.
+my $log = join '', map { log_since($_, 0) } @servers;
+foreach my $job (qw(add-target add-retry))
+{
+	my @missing = split /\n/, $observer->query(<<"END");
+SELECT to_timestamp(t) FROM generate_series($first, $last, @{[ PERIOD ]}) t WHERE to_timestamp(t) NOT IN (SELECT tick FROM entry WHERE job = '$job')
+END
+	my @unexplained = grep { $log !~ /job "$job": tick \Q$_\E is skipped/ && (() = $log =~ /job "$job": tick \Q$_\E failed/g) < MAX_ATTEMPTS } @missing;
+	is("@unexplained", '', "$job: each tick ran, unless it has reached the limit");
+	cmp_ok(scalar @missing, '>', 0, "$job: some have");
+	note "$job: " . int($seconds / PERIOD + 1) . ' ticks, ' . @missing . ' skipped at the limit';
+}
+foreach my $job (sort keys %fixed)
+{
+	my $ran = $observer->query("SELECT count(DISTINCT tick) FROM entry WHERE job = '$job' AND extract(epoch FROM tick) % 1 <> 0");
+	cmp_ok($ran, '>', 0, "$job: added ticks ran");
+	note "$job: " . keys(%{ $added{$job} }) . " added ticks were returned, $ran ran";
+}
+cmp_ok(scalar(grep { /^fault/ } keys %count), '>', 0, 'faults have struck');
+note 'rows by job: ' . $observer->query('SELECT job, count(*) FROM entry GROUP BY 1 ORDER BY 1') =~ s/\n/, /gr;
+note join ', ', map { "$_: $count{$_}" } sort keys %count;
+
+$_->quit foreach $observer, grep { $_ } map { $_->{session} } @clients;
+$_->stop foreach @servers, $ledger;
+done_testing();
