@@ -152,22 +152,6 @@ check_mode(const ZklAttempt *attempt)
 			 errhint("Change the argument \"retry\", or call zk_job_run_due.")));
 }
 
-/* Without a stored schedule, a call can change the mode. The ticks up to "started" had the old one. */
-static void
-adopt_mode(ZklAttempt *attempt, TimestampTz started)
-{
-	ZklRecord  *record = &attempt->store.record;
-
-	if ((record->mode == ZKL_JOB_TARGET) != (attempt->mode == ZKL_JOB_TARGET) &&
-		attempt->plan.verdict == ZKL_VERDICT_RUN && attempt->plan.tick <= started)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("mode \"%s\" could repeat ticks of job \"%s\"", zkl_job_modes[attempt->mode], attempt->name),
-				 errdetail("The job has run in mode \"%s\", which keeps its progress elsewhere.", zkl_job_modes[record->mode]),
-				 errhint("Keep the argument \"target\" as it was, or set first_at to a time after %s.", timestamptz_to_str(started))));
-	record->mode = attempt->mode;
-}
-
 /* Plans a call of zk_job_run, whose own calendar must agree with the stored one. */
 static void
 plan_within_stored(ZklAttempt *attempt, const ZklCalendar *stored)
@@ -241,7 +225,6 @@ plan_with_record(ZklAttempt *attempt, Reading reading)
 	ZklStore   *store = &attempt->store;
 	ZklRecord  *record = &store->record;
 	bool		scheduled = zkl_record_is_scheduled(record);
-	TimestampTz started = zkl_status_started(record);
 	ZklCalendar stored;
 
 	zkl_store_require_valid(store);
@@ -269,8 +252,10 @@ plan_with_record(ZklAttempt *attempt, Reading reading)
 		plan_within_stored(attempt, &stored);
 	else
 		make_plan(attempt, record->skipped_to);
+
+	/* Only now, because the record's last tick belonged to its old mode. */
 	if (!scheduled)
-		adopt_mode(attempt, started);
+		record->mode = attempt->mode;
 	return accept_plan(attempt);
 }
 

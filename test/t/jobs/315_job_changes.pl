@@ -51,8 +51,6 @@ foreach my $old (@modes)
 	{
 		my $name = "adopt $old as $new";
 		is($s->query(plain($name, $old)) . runs($name), "done|${t2}3|3", "$name: three ticks run");
-		like($s->query(plain($name, $new)), qr/ERROR:  55000: mode "$new" could repeat/,
-			"$name: zk_job_run refuses the other mode") if ($old eq 'target') != ($new eq 'target');
 		check_change($s, $name, $old, $new, $t0);
 
 		# The transaction of a migration begins before the tick.

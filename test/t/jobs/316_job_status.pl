@@ -11,7 +11,7 @@ use ZkSchedules qw(job_server tick schedule_hourly run_due job job_becomes answe
 use ZkTest;
 
 my $zk = coordinator(tick => 2000)->start;
-my ($node_a, $node_b) = map { job_server($_, $zk) } qw(a b);
+my ($node_a, $node_b) = map { job_server($_, $zk, conf => "wal_level = replica\nmax_wal_senders = 2") } qw(a b);
 my $ledger = start_ledger('', 'timezone = UTC');
 sql($ledger, 'CREATE DATABASE copy TEMPLATE postgres', 'template1');
 link_ledger($_, $ledger) foreach $node_a, $node_b;
