@@ -202,6 +202,27 @@ apply_progress(ZklAttempt *attempt, Reading reading)
 	zkl_status_correct(record, attempt->progress.last, caller, now);
 }
 
+/* Returns the latest tick that is due, when the plan is too late for it. */
+static TimestampTz
+missed_tick(const ZklAttempt *attempt)
+{
+	TimestampTz tick = zkl_calendar_latest(&attempt->calendar, Min(attempt->planned_at, attempt->horizon));
+
+	return attempt->progress.has_extra ? Max(tick, attempt->progress.skipped_to) : tick;
+}
+
+/* Says why the job is overdue, unless an error already does. */
+static void
+note_missed_tick(ZklAttempt *attempt)
+{
+	ZklRecord  *record = &attempt->store.record;
+	TimestampTz tick = missed_tick(attempt);
+
+	if (record->failures == 0 && !record->unreported && record->error_at < tick)
+		zkl_status_note(record, psprintf("%s: too late for tick %s, which is older than max_delay", attempt->caller,
+										 timestamptz_to_str(tick)), attempt->planned_at);
+}
+
 /* Warns once in a call. The job record must have been written. */
 static void
 warn_of_lack(ZklAttempt *attempt)
@@ -252,6 +273,8 @@ plan_with_record(ZklAttempt *attempt, Reading reading)
 		plan_within_stored(attempt, &stored);
 	else
 		make_plan(attempt, record->skipped_to);
+	if (attempt->plan.verdict == ZKL_VERDICT_TOO_LATE)
+		note_missed_tick(attempt);
 
 	/* Only now, because the record's last tick belonged to its old mode. */
 	if (!scheduled)
@@ -400,16 +423,10 @@ zkl_attempt_found_busy(ZklAttempt *attempt)
 void
 zkl_attempt_log_outcome(const ZklAttempt *attempt)
 {
-	TimestampTz tick;
-
-	if (strcmp(attempt->outcome, "too late") != 0)
-		return;
-	tick = zkl_calendar_latest(&attempt->calendar, Min(attempt->planned_at, attempt->horizon));
-	if (attempt->progress.has_extra)
-		tick = Max(tick, attempt->progress.skipped_to);
-	ereport(LOG,
-			(errmsg("zklock: job \"%s\": too late for tick %s", attempt->name, timestamptz_to_str(tick)),
-			 errhidestmt(true), errhidecontext(true)));
+	if (strcmp(attempt->outcome, "too late") == 0)
+		ereport(LOG,
+				(errmsg("zklock: job \"%s\": too late for tick %s", attempt->name, timestamptz_to_str(missed_tick(attempt))),
+				 errhidestmt(true), errhidecontext(true)));
 }
 
 /* ------------------------------------------------------------------------

@@ -77,6 +77,7 @@ is($s->query(run_due('retry', 'SELECT')), "done|$t2", 'the job record does not d
 $s->query(schedule_hourly('late', q{max_delay => '1 min'}));
 is($s->query(run_due('late', 'SELECT')) . job($node_b, 'late', 'state, next_tick'), "too late|overdue|$t3", 'a tick that is too late is overdue');
 like(log_since($node_a, 0), qr/job "late": too late for tick \Q$t2\E$/m, 'and logged');
+is(job($node_b, 'late', 'last_error'), "a: too late for tick $t2, which is older than max_delay", 'zk_jobs has the cause');
 
 # The session rules of zk_job_run apply too. Tests 260 to 264 have the details.
 $s->query(schedule_hourly($_, $catch_up)) foreach qw(session limited);
