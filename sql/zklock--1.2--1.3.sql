@@ -151,3 +151,9 @@ END $$;
 
 DROP TABLE pg_temp.zklock_initial, pg_temp.zklock_new;
 DROP VIEW pg_temp.zklock_privileges;
+
+-- The functions name their library without "$libdir/", so that dynamic_library_path applies. pg_upgrade
+-- loads that name, and otherwise fails if zklock is outside the server's directories. The catalog is
+-- updated directly, because that changes nothing else and also reaches the functions that an update
+-- has left outside the extension.
+UPDATE pg_proc SET probin = 'MODULE_PATHNAME' WHERE probin = '$libdir/zklock';

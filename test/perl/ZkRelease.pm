@@ -89,6 +89,8 @@ sub create_extension
 	my $version = version_of($release);
 	copy($script{$release}, "$self->{extensions}/zklock--$version.sql") or croak "cannot install $release: $!";
 	$node->safe_psql($database, "CREATE EXTENSION zklock VERSION '$version' SCHEMA " . ($schema // 'public'));
+	# The control files up to 1.2 named the library like this.
+	$node->safe_psql($database, q{UPDATE pg_proc SET probin = '$libdir/zklock' WHERE probin = 'zklock'}) if $version le '1.2';
 	return;
 }
 
