@@ -128,9 +128,11 @@ headers_etcd = nghttp2/nghttp2.h openssl/ssl.h protobuf-c/protobuf-c.h
 headers_openssl = openssl/ssl.h
 headers_kerberos = gssapi/gssapi_ext.h krb5.h
 headers_run = libpq-fe.h
-program_zookeeper = int main(void) { return zoo_state((zhandle_t *) 0); }
-program_etcd = int main(void) { return !nghttp2_version(0) || !protobuf_c_version() || !TLS_client_method(); }
-program_openssl = int main(void) { return !TLS_client_method() || !OPENSSL_version_major(); }
+# This function is new in ZooKeeper 3.7.
+program_zookeeper = int main(void) { return (&zoo_set_servers_resolution_delay)((zhandle_t *) 0, 0); }
+# SSL_CTX_set_ciphersuites() is new in OpenSSL 1.1.1.
+program_etcd = int main(void) { return !nghttp2_version(0) || !protobuf_c_version() || !SSL_CTX_set_ciphersuites(0, 0); }
+program_openssl = int main(void) { return !TLS_client_method() || !SSL_CTX_set_ciphersuites(0, 0); }
 program_kerberos = int main(void) { return (int) gss_acquire_cred_from(0, 0, 0, 0, 0, 0, 0, 0, 0); }
 program_run = int main(void) { return !PQlibVersion(); }
 program_compiler = int main(void) { return 0; }
@@ -142,6 +144,8 @@ can_build = $(call builds,$(program_$(1)),$(headers_$(1)),$(libs_$(1)))
 not_found = $(strip $(foreach p,$(1), \
 	$(foreach h,$(headers_$(p)),$(if $(call builds,$(program_compiler),$(h)),,$(h))) \
 	$(foreach l,$(filter -l%,$(libs_$(p))),$(if $(call builds,$(program_compiler),,$(l)),,$(l:-l%=lib%.so)))))
+# why_missing: for an error message, why the parts $(1) cannot be built.
+why_missing = $(if $(call not_found,$(1)),Not found: $(call not_found,$(1)),The installed version is too old)
 
 # The optional parts: the variable that selects each, the file it builds, its name and its Debian packages.
 parts = etcd zookeeper $(extras) run
@@ -160,9 +164,9 @@ name_zookeeper = ZooKeeper
 name_openssl = TLS and DIGEST-MD5 for ZooKeeper
 name_kerberos = Kerberos for ZooKeeper
 name_run = zklock-run
-packages_etcd = libnghttp2-dev libprotobuf-c-dev libssl-dev
-packages_zookeeper = libzookeeper-mt-dev
-packages_openssl = libssl-dev
+packages_etcd = libnghttp2-dev libprotobuf-c-dev libssl-dev (1.1.1 or later)
+packages_zookeeper = libzookeeper-mt-dev (3.7 or later)
+packages_openssl = libssl-dev (1.1.1 or later)
 packages_kerberos = libkrb5-dev
 packages_run = libpq-dev
 
@@ -187,10 +191,10 @@ check-parts:
 	$(if $(or $(parts_found),$(call can_build,compiler)),,$(error $(CC) cannot build a C program: install the packages gcc and libc6-dev))
 	$(foreach p,$(filter $(call parts_set_to,yes),$(parts_missing)), \
 		$(error $(switch_$(p))=yes, but the libraries for $(name_$(p)) are missing: install $(packages_$(p)) \
-			(Debian's names). Not found: $(call not_found,$(p))))
+			(Debian's names). $(call why_missing,$(p))))
 	$(if $(COORDINATORS),,$(if $(filter-out run,$(parts_missing)), \
 		$(error found the libraries of no coordinator: install $(packages_etcd) for etcd, or $(packages_zookeeper) for ZooKeeper \
-			(Debian's names). Not found: $(call not_found,$(filter-out run,$(parts_missing))))))
+			(Debian's names). $(call why_missing,$(filter-out run,$(parts_missing))))))
 	@$(foreach p,$(parts_found),echo 'zklock: building with $(name_$(p))';) \
 		$(foreach p,$(parts_missing),echo 'zklock: building without $(name_$(p)), which needs $(packages_$(p))';) \
 		mkdir -p $(sort $(dir $(all_objects) $(objs_run)))

@@ -62,7 +62,7 @@ my @builds = (
 	[ 'etcd only', ['zookeeper'], [], 'zklock-run zklock.so zklock_etcd.so', qr/without ZooKeeper, which needs libzookeeper-mt-dev/ ],
 	[ 'ZooKeeper only', ['etcd'], [], 'zklock-run zklock.so zklock_zookeeper.so', qr/without etcd, which needs libnghttp2-dev/ ],
 	[ 'plain ZooKeeper', [qw(openssl kerberos)], [], 'zklock-run zklock.so zklock_zookeeper.so',
-		qr/without TLS .* which needs libssl-dev\n.*without Kerberos .* which needs libkrb5-dev/ ],
+		qr/without TLS .* which needs libssl-dev \(1\.1\.1 or later\)\n.*without Kerberos .* which needs libkrb5-dev/ ],
 	[ 'no libpq', ['run'], [], 'zklock.so zklock_etcd.so zklock_zookeeper.so', qr/without zklock-run, which needs libpq-dev/ ],
 	[ 'no coordinator on request', [], [qw(WITH_ETCD=no WITH_ZOOKEEPER=no)], 'zklock-run zklock.so', qr/\Azklock: building with zklock-run\n\z/ ]);
 foreach my $build (@builds)
@@ -96,7 +96,7 @@ is(slurp_file("$links/zklock-run"), 'another', 'both leave another file of that 
 like((make($build, [], '-n', 'install', 'bindir=/usr/lib/postgresql/15/bin'))[1], qr{ln -sf .* '/usr/local/bin/zklock-run'}, 'the default on Debian');
 
 my @failures = (
-	[ [qw(etcd zookeeper)], [], qr/no coordinator: install libnghttp2-dev .* for etcd, or libzookeeper-mt-dev for ZooKeeper/ ],
+	[ [qw(etcd zookeeper)], [], qr/no coordinator: install libnghttp2-dev .* for etcd, or libzookeeper-mt-dev \(3\.7 or later\) for ZooKeeper/ ],
 	[ ['etcd'], ['WITH_ZOOKEEPER=no'], qr/no coordinator/ ],
 	[ ['etcd'], ['WITH_ETCD=yes'], qr/WITH_ETCD=yes, but .* install libnghttp2-dev .* Not found: libnghttp2\.so\. / ],
 	[ ['zookeeper'], ['WITH_ZOOKEEPER=yes'], qr/WITH_ZOOKEEPER=yes, but .* install libzookeeper-mt-dev/ ],
@@ -114,6 +114,14 @@ foreach my $failure (@failures)
 	like($output, $error, "$what: the reason");
 	is(products($dir), '', "$what: nothing is built");
 }
+
+# A client before 3.7 has the header and the library, but lacks a function.
+my @old_client = ("CC=$bin/compiler -Dzoo_set_servers_resolution_delay=absent", '-j4');
+my $old = PostgreSQL::Test::Utils::tempdir_short();
+like((make($old, [], @old_client, 'WITH_ZOOKEEPER=yes'))[1], qr/libzookeeper-mt-dev \(3\.7 or later\).* The installed version is too old/,
+	'an old ZooKeeper client that is required: the reason');
+like((make($old, [], @old_client))[1], qr/without ZooKeeper, which needs libzookeeper-mt-dev \(3\.7 or later\)/, 'an old client: the report');
+is(products($old), 'zklock-run zklock.so zklock_etcd.so', 'an old client: the other parts are built');
 
 write_file("$bin/uname", "#!/bin/sh\necho Darwin\n");
 chmod 0755, "$bin/uname";
