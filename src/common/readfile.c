@@ -18,6 +18,9 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+/* What is_private() accepts, for messages */
+#define PRIVATE_MODES	"mode 0600 and the server's user as owner, or 0640 or 0440, root as owner and the server's group"
+
 /* The rule is that of PostgreSQL's own keys: ours and for nobody else, or root's and for our group. */
 static bool
 is_private(const struct stat *status)
@@ -63,12 +66,14 @@ zkl_file_read(const char *path, bool secret, size_t *len, const char **wrong)
 	char	   *bytes = NULL;
 
 	*wrong = NULL;
-	if (fd < 0 || fstat(fd, &status) != 0)
+	if (fd < 0 && errno == EACCES && secret)
+		*wrong = "could not be opened: Permission denied; it needs " PRIVATE_MODES;
+	else if (fd < 0 || fstat(fd, &status) != 0)
 		*wrong = with_errno("could not be opened");
 	else if (!S_ISREG(status.st_mode))
 		*wrong = "is not a regular file";
 	else if (secret && !is_private(&status))
-		*wrong = "is accessible by others; its permissions should be 0600 or less";
+		*wrong = "is accessible by others; it needs " PRIVATE_MODES;
 	else if (status.st_size > ZKL_FILE_MAX)
 		*wrong = "is too large";
 	else if ((bytes = read_all(fd, (size_t) status.st_size, len)) == NULL)

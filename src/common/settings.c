@@ -312,7 +312,7 @@ zkl_settings_define(void)
 							   PGC_POSTMASTER, 0, check_server_name, NULL, NULL);
 	DefineCustomStringVariable("zklock.credentials_file",
 							   "Location of the file that contains user:password for the coordinator.",
-							   "With zklock.sasl = gssapi, it is a keytab. Its permissions must be 0600 or less.", &zkl_credentials_file, "",
+							   "With zklock.sasl = gssapi, it is a keytab. Its permissions must be 0600 or less, or 0640 or less if root owns it.", &zkl_credentials_file, "",
 							   PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
 	DefineCustomStringVariable("zklock.ssl_ca_file",
 							   "Location of the certificate authority file used to verify the coordinator's servers.",

@@ -145,6 +145,10 @@ PostgreSQL::Test::Utils::append_to_file($file, "zklock:secret\n");
 chmod 0644, $file;
 $node->restart;
 is_unavailable('credentials file open to all', 'accessible by others');
+like($node->safe_psql('postgres', 'SELECT trouble FROM zk_session'), qr/mode 0600 .* or 0640 or 0440, root as owner and the server's group/, 'with the modes that work');
+chmod 0000, $file;
+$node->restart;
+is_unavailable('credentials file that the server cannot read', 'Permission denied; it needs mode 0600');
 chmod 0600, $file;
 unless (on_etcd())
 {
