@@ -1,11 +1,12 @@
 # zklock-run --job runs each tick on one host, moves on after a failure, and reports to zk_jobs.
-# The crontab and the systemd units of doc/zklock-run.md are checked and their commands are run.
+# The crontab, the systemd units and the CronJob of doc/zklock-run.md are checked and their commands are run.
 #
 # Either coordinator will do.
 
 use strict;
 use warnings;
 
+use CPAN::Meta::YAML ();
 use IPC::Run ();
 use POSIX qw(strftime);
 use PostgreSQL::Test::Utils;
@@ -126,6 +127,21 @@ SKIP:
 	write_file("$directory/backup.service", $block{'backup.service'} =~ s/^ExecStart=/ExecStart=$directory\//mr);
 	like(as_scheduler(qw(systemd-analyze verify), map { "$directory/backup.$_" } qw(service timer)), qr/^0\|(?!.*backup\.)/s, 'systemd accepts the units');
 }
+
+# The CronJob's container, with its own command and variables. The role needs the password of the Secret.
+my $manifest = CPAN::Meta::YAML->read_string(slurp_file('doc/examples/cronjob.yaml') =~ s{/usr/local/bin}{$directory}gr)->[0];
+my $container = $manifest->{spec}{jobTemplate}{spec}{template}{spec}{containers}[0];
+my %env = map { $_->{name} => $_->{value} // 'change me' } @{ $container->{env} };
+my @pod = ('env', (map { "$_=$env{$_}" } keys %env), 'PGHOST=' . $node->host, 'PGPORT=' . $node->port);
+sql($node, $_) foreach q{CREATE DATABASE jobs}, q{ALTER ROLE backup PASSWORD 'change me'}, q{SELECT zk_job_unschedule('backup/nightly')};
+sql($node, q{CREATE EXTENSION zklock; SELECT zk_grant('backup', 'job')}, 'jobs');
+write_file($node->data_dir . '/pg_hba.conf', "local jobs backup scram-sha-256\nlocal all all trust\n");
+$node->restart;
+wait_for_lease($node);
+sql($node, q{SELECT zk_job_schedule('backup/nightly', '1 day', first_at => now() - interval '1 minute')});
+like(as_scheduler(@pod, 'PGPASSWORD=wrong', @{ $container->{command} }), qr/^69\|.*password authentication failed/s, 'the CronJob fails with a wrong Secret');
+is(as_scheduler(@pod, @{ $container->{command} }), '0|', "the CronJob's call $_") foreach 1, 2;
+is(read_file("$directory/backups") =~ tr/\n//, 3, 'the CronJob has run its tick once');
 
 $node->stop;
 done_testing();
