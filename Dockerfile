@@ -1,9 +1,10 @@
 # Container images with zklock. doc/containers.md describes their use.
 #
-#   docker build -t zklock .                                # a PostgreSQL server
+#   docker build -t zklock .                                # a PostgreSQL server with pg_cron
 #   docker build -t zklock-extension --target extension .   # an image volume for CloudNativePG
 #
-# BASE_IMAGE is a Debian image with PostgreSQL PG_MAJOR, whose apt sources have that version's headers.
+# BASE_IMAGE is a Debian image with PostgreSQL PG_MAJOR, whose apt sources have that version's headers
+# and pg_cron.
 
 ARG PG_MAJOR=18
 ARG BASE_IMAGE=docker.io/library/postgres:${PG_MAJOR}-trixie
@@ -39,10 +40,11 @@ COPY --from=build /usr/share/doc/libzookeeper-mt2/copyright /licenses/zookeeper
 COPY LICENSE /licenses/zklock
 
 FROM ${BASE_IMAGE} AS server
+ARG PG_MAJOR
 USER root
 RUN apt-get update \
  && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
-        libgssapi-krb5-2 libnghttp2-14 libprotobuf-c1 libzookeeper-mt2 \
+        libgssapi-krb5-2 libnghttp2-14 libprotobuf-c1 libzookeeper-mt2 "postgresql-${PG_MAJOR}-cron" \
  && rm -rf /var/lib/apt/lists/*
 COPY --from=build /staged/usr/ /usr/
 RUN ln -s /usr/lib/postgresql/*/bin/zklock-run /usr/local/bin/

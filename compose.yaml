@@ -10,7 +10,9 @@ x-server: &server
   command:
     - postgres
     - -c
-    - shared_preload_libraries=zklock
+    - shared_preload_libraries=zklock,pg_cron
+    - -c
+    - cron.use_background_workers=on
     - -c
     - zklock.hosts=etcd://etcd:2379
   environment:
@@ -57,8 +59,10 @@ configs:
   setup:
     content: |
       CREATE EXTENSION zklock;
+      CREATE EXTENSION pg_cron;
       CREATE ROLE app LOGIN;
       SELECT zk_grant('app', 'job');
+      GRANT USAGE ON SCHEMA cron TO app;
 
 volumes:
   a:
