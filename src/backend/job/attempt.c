@@ -165,7 +165,7 @@ zkl_attempt_warn_of_gap(const ZklAttempt *attempt)
 						timestamptz_to_str(plan->tick)) :
 				 errmsg_plural("job \"%s\" skips %lld tick before %s", "job \"%s\" skips %lld ticks before %s",
 							   plan->skipped, attempt->name, (long long) plan->skipped, timestamptz_to_str(plan->tick)),
-				 errhint("Set or raise max_delay to run missed ticks later.")));
+				 attempt->lacked == DT_NOBEGIN ? errhint("Set or raise max_delay to run missed ticks later.") : 0));
 }
 
 void

@@ -59,9 +59,10 @@ zkl_choice_refuse_off_schedule(const ZklAttempt *attempt)
 				 errmsg("the last tick of job \"%s\" is not in this schedule", attempt->name),
 				 errdetail("The last tick is %s.", timestamptz_to_str(attempt->plan.tick)),
 				 errhint("To change a schedule, set first_at to its first new tick, %s. "
-						 "If the record was reset to another time, or the time zone data has changed, set it to a tick of the schedule with %s.",
+						 "If the record was reset to another time, or the time zone data has changed, set it to a tick of the schedule with %s.%s",
 						 attempt->uses_stored ? "with zk_job_schedule" : "on all servers",
-						 OidIsValid(attempt->target) ? "zk_fence_once_reset in the target" : "zk_tick_reset")));
+						 OidIsValid(attempt->target) ? "zk_fence_once_reset in the target" : "zk_tick_reset",
+						 attempt->uses_stored ? " If it was an added tick, call zk_job_skip with it." : "")));
 }
 
 /* Returns true if the plan has a tick to run. Otherwise it sets the outcome. */

@@ -349,6 +349,11 @@ zkl_job_schedule(PG_FUNCTION_ARGS)
 	} while (!zkl_change_write(store, describe_change(&store->record)));
 
 	warn_of_loss(store, &loss);
+	if (zkl_status_is_off_schedule(&store->record, &change.calendar))
+		ereport(WARNING,
+				(errmsg("job \"%s\" cannot run, because its last tick is not in this schedule", zkl_text_for_message(store->name)),
+				 errdetail("The last tick is %s. It was added, or belongs to another schedule.", timestamptz_to_str(store->record.last_tick)),
+				 errhint("Call zk_job_skip with that tick, or with the current time.")));
 	if (!PG_ARGISNULL(ARG_FIRST_AT))
 		zkl_warn_about_session_zone(fcinfo, ARG_FIRST_AT, store->record.zone);
 	return zkl_change_next_tick(fcinfo, &store->record, &change.calendar);

@@ -35,13 +35,30 @@ Datum
 zkl_job_unschedule(PG_FUNCTION_ARGS)
 {
 	ZklStore   *store = zkl_change_begin(fcinfo);
+	ZklRecord  *record = &store->record;
 	bool		was_scheduled = false;
+	TimestampTz running = DT_NOBEGIN;
+	TimestampTz added = DT_NOBEGIN;
 
 	do
 	{
 		zkl_store_read(store);
-		was_scheduled |= store->invalid || zkl_record_is_scheduled(&store->record);
+		was_scheduled |= store->invalid || zkl_record_is_scheduled(record);
+
+		/* Without a record, the last removal was executed. */
+		if (!store->exists)
+			continue;
+		running = record->unreported && zkl_store_attempt_holds_lock(store) ? record->tick : DT_NOBEGIN;
+		added = zkl_status_has_extra(record) && record->extra != running ? record->extra : DT_NOBEGIN;
 	} while (!zkl_change_remove(store, was_scheduled ? "removed the schedule" : "removed the job record"));
+
+	if (running != DT_NOBEGIN)
+		ereport(WARNING,
+				(errmsg("an attempt of job \"%s\" is still running", zkl_text_for_message(store->name)),
+				 errdetail("Its tick is %s. Only the log of its server will show how it ends.", timestamptz_to_str(running))));
+	if (added != DT_NOBEGIN)
+		ereport(WARNING,
+				(errmsg("job \"%s\" gives up its added tick %s", zkl_text_for_message(store->name), timestamptz_to_str(added))));
 	PG_RETURN_BOOL(was_scheduled);
 }
 
@@ -123,6 +140,7 @@ zkl_job_skip(PG_FUNCTION_ARGS)
 	ZklRecord  *record = &store->record;
 	TimestampTz up_to = up_to_argument(fcinfo);
 	TimestampTz first_open = DT_NOEND;
+	TimestampTz reopened = DT_NOEND;
 	TimestampTz skipped_to;
 	ZklCalendar calendar;
 
@@ -145,7 +163,15 @@ zkl_job_skip(PG_FUNCTION_ARGS)
 			record->failures = record->owner = 0;
 		if (up_to >= record->extra)
 			record->extra = DT_NOBEGIN;
-		skipped_to = record->skipped_to = Max(up_to, lowest);
+		skipped_to = Max(up_to, lowest);
+
+		/* The skip also marks where a changed schedule begins. */
+		if (skipped_to < record->skipped_to && lowest != DT_NOBEGIN && !zkl_calendar_has_tick(&calendar, lowest))
+		{
+			reopened = zkl_calendar_next_open(&calendar, Max(skipped_to, record->last_tick), now);
+			reopened = reopened <= record->skipped_to ? reopened : DT_NOEND;
+		}
+		record->skipped_to = skipped_to;
 	} while (!zkl_change_write(store, skipped_to != DT_NOBEGIN ? psprintf("skipped the ticks up to %s", timestamptz_to_str(skipped_to)) :
 							   "undid all skips"));
 
@@ -155,6 +181,11 @@ zkl_job_skip(PG_FUNCTION_ARGS)
 				 errdetail("The first of them is %s.", timestamptz_to_str(first_open)),
 				 zkl_calendar_has_tick(&calendar, first_open) ?
 				 errhint("To keep them, call zk_job_skip with an earlier time before a later tick runs.") : 0));
+	if (reopened != DT_NOEND)
+		ereport(WARNING,
+				(errmsg("job \"%s\" opens ticks that follow a tick outside its schedule", zkl_text_for_message(store->name)),
+				 errdetail("The first of them is %s. It may repeat the work of an earlier schedule.", timestamptz_to_str(reopened)),
+				 errhint("To keep them from running, call zk_job_skip with the current time.")));
 	if (skipped_to > up_to)
 		ereport(NOTICE,
 				(errmsg("job \"%s\" still skips the ticks up to %s", zkl_text_for_message(store->name), timestamptz_to_str(skipped_to)),

@@ -49,7 +49,7 @@ zkl_zone_find(const char *name)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("invalid time zone \"%s\" for a job", name),
-				 errhint("Use \"UTC\" or a name such as \"Europe/Berlin\" from pg_timezone_names. Abbreviations and offsets are not accepted.")));
+				 errhint("Use \"UTC\" or a name of the form Area/Location, such as \"Europe/Berlin\". Abbreviations and offsets are not accepted.")));
 	return zone;
 }
 

@@ -40,6 +40,22 @@ $s->query(schedule_hourly('edited', $catch_up) . ';' . due('edited', 'retry', "S
 like($s->query("SELECT zk_job_schedule('edited', '7 minutes', $catch_up)"), qr/WARNING: .*first of them is \Q$t1/s, 'a change names the ticks that it gives up');
 is(job($node_b, 'edited', 'first_at, next_tick > skipped_to, state'), "$t0|t|failing", 'first_at and the failure stay, and no earlier tick runs');
 
+# The start of a changed schedule is a skip.
+$s->query(schedule_hourly('moved') . ';' . due('moved', 'retry') . q{; SELECT zk_job_schedule('moved', '7 minutes')});
+like($s->query(q{SELECT zk_job_skip('moved', '-infinity')}), qr/WARNING: .*opens ticks.*may repeat the work/s, 'undoing it warns of the ticks that this opens');
+
+# Removing a job
+$s->query(schedule_hourly('removed') . ';' . due('removed', 'retry') . q{; SELECT zk_job_add_tick('removed')});
+like($s->query(q{SELECT zk_job_unschedule('removed')}), qr/WARNING: .*gives up its added tick/, 'a removal warns of an added tick');
+$s->query(schedule_hourly('removed') . q{; SELECT zk_job_add_tick('removed')});
+$runner->query(q{SELECT zk_job_begin('removed')});
+like($s->query(q{SELECT zk_job_unschedule('removed')}), qr/\A(?!.*added tick).*WARNING: .*is still running/s, 'and of a running attempt');
+$runner->query(q{SELECT zk_job_end('removed')});
+like($s->query(schedule_hourly('removed')), qr/WARNING: .*cannot run.*HINT: .*zk_job_skip/s, 'a schedule that lacks the last tick is reported at once');
+like($s->query(due('removed', 'retry')), qr/ERROR:  55000: .*added tick, call zk_job_skip/s, 'and at each call');
+$s->query(q{SELECT zk_job_skip(name, last_tick) FROM zk_jobs WHERE name = 'removed'});
+is(job($node_b, 'removed', 'state'), 'idle', 'the hint repairs the job');
+
 # An added tick
 foreach my $mode ('retry', 'no retry', 'target')
 {
