@@ -73,6 +73,8 @@ EXTVERSION := $(shell sed -n "s/^default_version *= *'\(.*\)'/\1/p" $(dir $(firs
 DATA = sql/zklock--1.0.sql sql/zklock--1.1.sql sql/zklock--1.2.sql $(patsubst $(srcdir)/%,%,$(wildcard $(srcdir)/sql/zklock--*--*.sql))
 DATA_built = sql/zklock--$(EXTVERSION).sql
 PGFILEDESC = "zklock - distributed locks on ZooKeeper or etcd"
+# For targets that cannot load the library. With one hyphen, PostgreSQL does not take it for a version.
+DATA += sql/zklock-target.sql
 
 # Every expected output is a test; name_1.out is an alternative, not a test.
 REGRESS = $(filter-out %_1 %_2, $(sort $(patsubst expected/%.out, %, $(wildcard expected/*.out))))

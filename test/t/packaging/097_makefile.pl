@@ -88,8 +88,12 @@ my ($build, $root, $links) = map { PostgreSQL::Test::Utils::tempdir_short() } 1 
 my @places = ("DESTDIR=$root", "LINKDIR=$links");
 make($build, [], '-j4', 'install', @places);
 ok(-l "$links/zklock-run" && -f "$links/zklock-run", 'make install links zklock-run');
+chomp(my $share = `$pg_config --sharedir`);
+my $target_file = "$root$share/extension/zklock-target.sql";
+is(slurp_file($target_file), slurp_file('sql/zklock-target.sql'), 'and installs zklock-target.sql');
 make($build, [], 'uninstall', @places);
 ok(!-l "$links/zklock-run", 'make uninstall removes the link');
+ok(!-e $target_file, 'and that file');
 write_file("$links/zklock-run", 'another');
 make($build, [], $_, @places) foreach qw(install uninstall);
 is(slurp_file("$links/zklock-run"), 'another', 'both leave another file of that name alone');
