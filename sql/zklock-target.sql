@@ -61,15 +61,17 @@ DECLARE
 	-- The functions find each other and their tables by name. If an object or the schema is renamed,
 	-- another role could take the name. Every function that can be called with the owner's privileges
 	-- therefore begins with this check, which covers what it uses before zk_fence_verify has run.
-	check_owner CONSTANT pg_catalog.text := $$IF (SELECT count(*) FROM (
-			SELECT relowner FROM pg_class WHERE oid = ANY (ARRAY[to_regclass('@schema@.zk_fence'), to_regclass('@schema@.zk_fence_writer')]::oid[])
-			UNION ALL
-			SELECT proowner FROM pg_proc WHERE oid = ANY (ARRAY[to_regprocedure('@schema@.zk_fence_verify()'),
-				to_regprocedure('@schema@.zk_fence_state(text, boolean)')]::oid[])) o (owner)
-		WHERE pg_get_userbyid(owner) = current_user) <> 4
-	THEN
-		RAISE object_not_in_prerequisite_state USING MESSAGE = 'an object of zklock-target.sql is missing or belongs to another role',
-			HINT = 'If an object was renamed, undo that. Then run zklock-target.sql again as the owner.';
+	-- Comparing the OIDs of the last run saves a query for each guarded row. A restore changes them.
+	checked CONSTANT pg_catalog.text := $$ARRAY[to_regclass('@schema@.zk_fence')::oid, to_regclass('@schema@.zk_fence_writer')::oid,
+		to_regprocedure('@schema@.zk_fence_verify()')::oid, to_regprocedure('@schema@.zk_fence_state(text, boolean)')::oid]$$;
+	check_owner CONSTANT pg_catalog.text := $$IF @checked@ <> '@oids@'::oid[] THEN
+		IF (SELECT count(*) FROM (SELECT @checked@) c (oids),
+			LATERAL (SELECT relowner FROM pg_class WHERE oid = ANY (oids[:2]) UNION ALL SELECT proowner FROM pg_proc WHERE oid = ANY (oids[3:])) o (owner)
+			WHERE pg_get_userbyid(owner) = current_user) <> 4
+		THEN
+			RAISE object_not_in_prerequisite_state USING MESSAGE = 'an object of zklock-target.sql is missing or belongs to another role',
+				HINT = 'If an object was renamed, undo that. Then run zklock-target.sql again as the owner.';
+		END IF;
 	END IF$$;
 
 	-- The same for the functions that run as their caller, who must have the owner's privileges.
@@ -85,6 +87,8 @@ DECLARE
 	is_update pg_catalog.bool;
 	item pg_catalog.record;
 	commands pg_catalog.text;
+	oids pg_catalog.text;
+	installed pg_catalog.text;
 	names pg_catalog.text;
 BEGIN
 	PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
@@ -130,10 +134,10 @@ BEGIN
 		END IF;
 	END LOOP;
 
-	names := substring(obj_description(to_regclass(place || '.zk_fence')::oid, 'pg_class') FROM '^zklock-target ([0-9]+[.][0-9]+)');
-	IF string_to_array(names, '.')::int[] > string_to_array(version, '.')::int[] THEN
+	installed := substring(obj_description(to_regclass(place || '.zk_fence')::oid, 'pg_class') FROM '^zklock-target ([0-9]+[.][0-9]+)');
+	IF string_to_array(installed, '.')::int[] > string_to_array(version, '.')::int[] THEN
 		RAISE object_not_in_prerequisite_state USING
-			MESSAGE = format('version %s of zklock-target.sql is installed, and this file has version %s', names, version),
+			MESSAGE = format('version %s of zklock-target.sql is installed, and this file has version %s', installed, version),
 			HINT = 'Run the file of the installed version or a later one.';
 	END IF;
 
@@ -186,7 +190,7 @@ BEGIN
 
 -- Raises an error unless all objects have one owner, and neither PUBLIC nor a trigger can use them.
 CREATE OR REPLACE FUNCTION @schema@.zk_fence_verify() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
 	relations oid[] := ARRAY[to_regclass('@schema@.zk_fence'), to_regclass('@schema@.zk_fence_writer'), to_regclass('@schema@.zk_fence_remote')];
 	functions oid[] := ARRAY[@functions@];
@@ -592,9 +596,14 @@ BEGIN
 END $$;
 
 	$functions$;
-	commands := replace(replace(commands, '@check_owner@', check_owner), '@check_caller@', check_caller);
+	commands := replace(replace(replace(commands, '@check_owner@', check_owner), '@check_caller@', check_caller), '@checked@', checked);
 	commands := replace(commands, '@functions@', (SELECT string_agg(format('to_regprocedure(%L)', '@schema@.' || f), ', ') FROM unnest(functions) f));
-	EXECUTE replace(commands, '@schema@', place);
+
+	-- The OIDs of new functions are known only in the second pass.
+	FOR pass IN 1..2 LOOP
+		EXECUTE 'SELECT ' || replace(checked, '@schema@', place) INTO oids;
+		EXECUTE replace(replace(commands, '@oids@', oids), '@schema@', place);
+	END LOOP;
 
 	-- Triggers fire in the order of their names. One that is intact stays, because replacing it would
 	-- wait for running jobs.
