@@ -38,7 +38,7 @@ BEGIN
 END \$\$
 END
 }
-my $call = call_job('job', 'CALL work($1)', q{target => 'ledger.zk_fence_remote'});
+my $call = call_job('job', 'CALL work($1)', q{target => 'ledger.zk_fence_remote', max_delay => '1 day'});
 sub runs { return sql($ledger, q{SELECT string_agg(server, '' ORDER BY tick), count(DISTINCT tick) FROM entry}); }
 
 my ($barrier, $first) = map { ZkTest::Session->new($node{a}) } 1, 2;
