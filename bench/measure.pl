@@ -37,6 +37,7 @@ my @sections = (
 	jobs => 'zk_jobs with 100 and 1,000 jobs',
 	instructions => 'instructions added to statements that use no lock',
 	guard => 'the guard at a table',
+	target => 'a target in plain SQL, beside the extension',
 	capacity => 'how much one ensemble carries',
 );
 
