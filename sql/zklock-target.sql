@@ -51,7 +51,7 @@ DECLARE
 		intended AS (
 			SELECT grantee FROM privilege WHERE by_owner AND grantee <> 0::oid GROUP BY grantee
 			HAVING bool_or(name = 'zk_fence_remote' AND what = 'INSERT (token)')
-				OR (NOT bool_or(name = 'zk_fence_lock') AND (bool_or(name = 'zk_fence_check') OR NOT bool_or(name = 'zk_fence_writer'))))
+				OR (NOT bool_or(name = 'zk_fence_lock') AND (bool_or(kind = 'function') OR NOT bool_or(name = 'zk_fence_writer'))))
 		SELECT *, CASE grantee WHEN 0::oid THEN 'PUBLIC' ELSE grantee::regrole::text END AS role,
 			by_owner AND (grantee IN (TABLE intended) OR (grantee = 'pg_monitor'::regrole::oid AND what = 'SELECT'))
 				AND (name IN ('zk_fence_check', 'zk_fence_once', 'zk_fence_once_last', 'zk_fence_guard')
@@ -61,7 +61,7 @@ DECLARE
 	-- The functions find each other and their tables by name. If an object or the schema is renamed,
 	-- another role could take the name. Every function that can be called with the owner's privileges
 	-- therefore begins with this check, which covers what it uses before zk_fence_verify has run.
-	-- Comparing the OIDs of the last run saves a query for each guarded row. A restore changes them.
+	-- While the objects have the OIDs of the last run, the query is not needed. A restore changes them.
 	checked CONSTANT pg_catalog.text := $$ARRAY[to_regclass('@schema@.zk_fence')::oid, to_regclass('@schema@.zk_fence_writer')::oid,
 		to_regprocedure('@schema@.zk_fence_verify()')::oid, to_regprocedure('@schema@.zk_fence_state(text, boolean)')::oid]$$;
 	check_owner CONSTANT pg_catalog.text := $$IF @checked@ <> '@oids@'::oid[] THEN
@@ -537,7 +537,7 @@ BEGIN
 END $$;
 
 -- The view's second trigger. It runs as the inserting role, which therefore needs EXECUTE on the
--- function that it calls. It is STABLE, so that this function gets the snapshot of the INSERT. The
+-- function that it calls. It is STABLE, so that the callee gets the snapshot of the INSERT. The
 -- timeout ends a wait for another connection of the same session, which no deadlock detection can see.
 CREATE OR REPLACE FUNCTION @schema@.zk_fence_remote() RETURNS trigger
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET lock_timeout = '10s' AS $$
@@ -636,7 +636,7 @@ END $$;
 
 	RAISE NOTICE 'zklock-target % is installed in schema %', version, place;
 	IF is_update AND names IS NOT NULL THEN
-		RAISE NOTICE 'revoked privileges that zk_grant did not give from: %', names;
+		RAISE NOTICE 'revoked excess privileges from: %', names;
 	END IF;
 	EXECUTE format($$SELECT string_agg(DISTINCT role, ', ') FILTER (WHERE kept AND what <> 'SELECT') AS intended,
 			string_agg(DISTINCT role, ', ') FILTER (WHERE NOT kept) AS others

@@ -145,7 +145,7 @@ foreach my $trigger ('AFTER UPDATE ON zk_fence FOR EACH ROW EXECUTE FUNCTION tra
 
 my $messages = install_target($node, $db);
 is_deeply(lines(grants()), lines($level), 'a run leaves only the level that zk_grant gave');
-like($messages, qr/did not give from: billing, friend, visitor$/m, 'it names the roles that lost privileges');
+like($messages, qr/excess privileges from: billing, friend, visitor$/m, 'it names the roles that lost privileges');
 like($messages, qr/level "fence": billing$/m, 'and those that have the level');
 like($messages, qr/WARNING: .* token columns of their tables: public\.mine$/m, 'and a guard that outlasts its privilege');
 like(as('billing', $_), qr/42501/, "with the level: $_") foreach @changes, 'TABLE zk_fence', 'TABLE zk_fence_writer';

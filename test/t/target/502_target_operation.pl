@@ -130,6 +130,7 @@ $db = create_database($node, 'restored');
 as('owner', 'ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO visitor, billing; ALTER DEFAULT PRIVILEGES GRANT ALL ON FUNCTIONS TO visitor, billing');
 shell($node, 'owner', 'pg_restore --dbname=restored target.dump');
 like(as('visitor', $_), qr/42501: must have the privileges of the owner/, "restored with default privileges: $_") foreach q{SELECT zk_fence_reset('job')}, 'DELETE FROM zk_fence';
+like(as('billing', q{SELECT zk_fence_check('job', 4)}), qr/ZK002/, 'the functions work with their new OIDs');
 like(install_target($node, $db), qr/level "fence": billing$/m, 'a run keeps only the intended level');
 check_target('restored', $node, $db);
 is(as('billing', q{BEGIN; SELECT zk_fence_check('job', 6); INSERT INTO entry VALUES (2); COMMIT}), '', 'a higher token passes too');
