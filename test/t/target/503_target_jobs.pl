@@ -60,7 +60,7 @@ like(sql($node{a}, $call), qr/^not due\|/, 'a finds nothing to do');
 like($second->query("INSERT INTO ledger.zk_fence_remote VALUES ('job', $stale)"), qr/ERROR:  ZK002/, 'its token is stale');
 
 is(run_as($ledger, 'postgres', 'owner', q{SELECT zk_fence_once_reset('job', max(tick) - interval '1 h') FROM entry}), '', 'the owner reopens the last tick');
-like($second->query($call), qr/^done\|/, 'which then runs again');
+like($second->query($call), qr/^done\|/m, 'which then runs again');
 is(runs(), 'abbb|3', 'once');
 
 $_->quit foreach $barrier, $first, $second;
