@@ -606,7 +606,7 @@ END $$;
 	END LOOP;
 
 	-- Triggers fire in the order of their names. One that is intact stays, because replacing it would
-	-- wait for running jobs.
+	-- wait for running jobs. The number is the pg_trigger.tgtype of the events and the level.
 	FOR item IN SELECT * FROM (VALUES
 		('zk_fence', 'protect', 'zk_fence_protect', 62, 'BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE', 'STATEMENT'),
 		('zk_fence_writer', 'protect', 'zk_fence_protect', 62, 'BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE', 'STATEMENT'),
