@@ -40,14 +40,17 @@ jobs:
           test "$(jq -r .provides.zklock.version META.json)" = "$version"
           grep -Fx "default_version = '${version%.*}'" zklock.control
           test "$(sed -n 's/^Version: *//p' rpm/zklock.spec)" = "$version"
+          grep -F "version CONSTANT pg_catalog.text := '${version%.*}';" sql/zklock-target.sql
           packaged=$(dpkg-parsechangelog -S Version)
           test "$packaged" = "$version" || test "$packaged.0" = "$version"
           printf 'commit=%s\nversion=%s\n' "$commit" "$version" >>"$GITHUB_OUTPUT"
-      - run: make dist
+      - run: make dist && cp sql/zklock-target.sql .
       - uses: actions/upload-artifact@v6
         with:
           name: archive
-          path: zklock-*.zip
+          path: |
+            zklock-*.zip
+            zklock-target.sql
           if-no-files-found: error
 
   packages:
@@ -105,6 +108,6 @@ jobs:
           COMMIT: ${{ needs.archive.outputs.commit }}
           VERSION: ${{ needs.archive.outputs.version }}
         run: |
-          sha256sum -- *.deb *.zip >SHA256SUMS
+          sha256sum -- *.deb *.zip *.sql >SHA256SUMS
           gh release create "v$VERSION" --draft --target "$COMMIT" --title "zklock $VERSION" \
             --notes 'CHANGELOG.md lists the changes. The name of each package has its PostgreSQL version, architecture and Debian release.' ./*

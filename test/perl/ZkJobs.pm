@@ -11,14 +11,24 @@ use Exporter 'import';
 use POSIX qw(strftime);
 
 use PostgreSQL::Test::Cluster;
+use Test::More ();
+use ZkTarget qw(start_plain_server install_target);
 use ZkTest;
 
 our @EXPORT_OK = qw(start_ledger link_ledger hourly call_job wait_for_waiter);
 
 # start_ledger($sql, $conf): a server that has the extension but does not preload it.
+# With ZKLOCK_PLAIN_TARGET=1, an ordinary role runs sql/zklock-target.sql there instead.
 sub start_ledger
 {
 	my ($sql, $conf) = @_;
+	if ($ENV{ZKLOCK_PLAIN_TARGET})
+	{
+		my $plain = start_plain_server('ledger', $conf);
+		Test::More::note('the target is PostgreSQL ' . $plain->pg_version . ': ' . (install_target($plain) =~ /(zklock-target .*)/)[0]);
+		sql($plain, $sql);
+		return $plain;
+	}
 	my $ledger = PostgreSQL::Test::Cluster->new('ledger');
 	$ledger->init;
 	$ledger->append_conf('postgresql.conf', "max_connections = 60\n" . ($conf // ''));

@@ -113,7 +113,7 @@ static void
 target_context(void *name)
 {
 	if (geterrcode() == ERRCODE_UNDEFINED_TABLE)
-		errhint("The target database needs version 1.1 or later of the extension zklock.");
+		errhint("The target database needs version 1.1 or later of the extension zklock, or zklock-target.sql.");
 	errcontext("access to target %s", (const char *) name);
 }
 

@@ -218,7 +218,7 @@ foreach my $kind ('', @stored ? 'stored-' : ())
 	cmp_ok($audit{"${kind}once"}{missing}, '<', $ticks / 2, "${kind}once: most ticks ran");
 }
 cmp_ok($audit{unprotected}{repeated}, '>', 0, 'without the lock and the fence, the check finds repeated ticks');
-is($observer->query("SELECT count(*) FROM entry WHERE mod(extract(epoch FROM tick) - $first, 2) <> 0"), 0, 'every row has a tick of the schedule');
+is($observer->query("SELECT count(*) FROM entry WHERE mod(extract(epoch FROM tick)::numeric - $first, 2) <> 0"), 0, 'every row has a tick of the schedule');
 cmp_ok(scalar(grep { /^fault/ } keys %count), '>', 0, 'faults have struck');
 
 # A call in a pause runs nothing, but corrects last_tick unless the job has a target.
