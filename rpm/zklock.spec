@@ -16,6 +16,8 @@
 
 # PGXS gives zklock-run a run path to the libpq in /usr/pgsql-NN/lib.
 %global __brp_check_rpaths %{nil}
+# zklock-run can be identical for two versions of PostgreSQL, and their links by build ID would conflict.
+%global _build_id_links none
 
 %if %{with zookeeper}
 %global zookeeper_options WITH_ZOOKEEPER=yes WITH_OPENSSL=yes WITH_KERBEROS=yes
