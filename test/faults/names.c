@@ -12,6 +12,8 @@
  * Among the addresses, "+N" delays the answer by N milliseconds, and "fail" makes it a temporary
  * failure.
  *
+ * With ZKTEST_FAMILY=4 or 6, AI_ADDRCONFIG acts as on a machine that has only that version of IP.
+ *
  * Copyright (c) 2026, zklock developers
  *
  *-------------------------------------------------------------------------
@@ -39,7 +41,16 @@ getaddrinfo(const char *node, const char *service, const struct addrinfo *hints,
 	struct addrinfo *list = NULL;
 	int			known = 0;
 	int			error = EAI_NONAME;
+	const char *family = getenv("ZKTEST_FAMILY");
+	struct addrinfo narrowed;
 
+	if (family != NULL && hints != NULL && (hints->ai_flags & AI_ADDRCONFIG) != 0)
+	{
+		narrowed = *hints;
+		narrowed.ai_flags &= ~AI_ADDRCONFIG;
+		narrowed.ai_family = family[0] == '6' ? AF_INET6 : AF_INET;
+		hints = &narrowed;
+	}
 	while (file != NULL && !known && fgets(line, sizeof(line), file) != NULL)
 	{
 		char	   *next;

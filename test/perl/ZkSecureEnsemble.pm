@@ -117,6 +117,16 @@ sub _command
 	return $self->SUPER::_command($node);
 }
 
+# restart_as($node, $principal): restart the node with another Kerberos principal.
+sub restart_as
+{
+	my ($self, $node, $principal) = @_;
+	$self->kill_node($node);
+	write_file("$self->{dir}/$node/jaas.conf", $self->{security}->jaas_kerberos('Server', $principal));
+	$self->start_node($node);
+	return;
+}
+
 # A block of ports has no room for the secure ones, so they come from a second block.
 sub _assign_ports
 {

@@ -5,7 +5,7 @@
 #	restart_with($node, $zk->security->tls_settings(ca => 'other'));
 #	refuses($node, qr/was not accepted/, 'another CA');
 #
-# The servers have ssl = on. They resolve zk1.test to zk3.test, and other.test, to 127.0.0.1.
+# The servers have ssl = on. They resolve zk1.test to zk3.test, other.test and a few variants to 127.0.0.1.
 #
 # Copyright (c) 2026, zklock developers
 
@@ -24,7 +24,7 @@ use ZkSecurity;
 use ZkTest;
 
 our @EXPORT = qw(secure_ensemble secure_server restart_with reload_with session_field eventually refuses connects reconnects
-  lose_session_at_reconnect keeps_secrets);
+  lose_session_at_reconnect keeps_secrets says logs);
 
 my $security;
 
@@ -42,7 +42,7 @@ sub secure_ensemble
 		my $missing = ZkSecurity::missing($opt{sasl} // ());
 		plan skip_all => $missing if $missing;
 		$security = ZkSecurity->new(%$realm);
-		$ENV{ZKTEST_NAMES} = $security->secret('names', join '', map { "$_ 127.0.0.1\n" } qw(zk1.test zk2.test zk3.test zk1.test. other.test));
+		$ENV{ZKTEST_NAMES} = $security->secret('names', join '', map { "$_ 127.0.0.1\n" } qw(zk1.test zk2.test zk3.test zk1.test. zk_1.test other_1.test other.test));
 		$ENV{LD_PRELOAD} = shared_library('names');
 	}
 	return ZkSecureEnsemble->new(security => $security, named => 1, proxy => 1, tick => 500, %opt)->start;
@@ -100,8 +100,8 @@ sub reload_with
 
 sub session_field { my ($node, $column) = @_; return sql($node, "SELECT $column FROM zk_session"); }
 
-# refuses($node, $pattern, $what): assert that the server names that cause and grants no lock.
-sub refuses
+# says($node, $pattern, $what): assert that zk_session.trouble comes to match.
+sub says
 {
 	my ($node, $pattern, $what) = @_;
 	my $trouble;
@@ -109,6 +109,23 @@ sub refuses
 	eventually(sub { ($trouble = session_field($node, 'trouble')) =~ $pattern });
 	like($trouble, $pattern, "$what: trouble names it");
 	note $trouble;
+	return;
+}
+
+# logs($node, $pattern, $what): assert that the server's log comes to match.
+sub logs
+{
+	my ($node, $pattern, $what) = @_;
+	local $Test::Builder::Level = $Test::Builder::Level + 1;
+	return ok(eventually(sub { log_since($node, 0) =~ $pattern }), "$what: the log names it");
+}
+
+# refuses($node, $pattern, $what): assert that the server names that cause and grants no lock.
+sub refuses
+{
+	my ($node, $pattern, $what) = @_;
+	local $Test::Builder::Level = $Test::Builder::Level + 1;
+	says($node, $pattern, $what);
 	like((timed_query($node, q{SELECT zk_lock_acquire('refused', timeout => '200 ms')}))[0], qr/ERROR:  ZK003/, "$what: no lock");
 	return;
 }

@@ -17,6 +17,7 @@ use Carp;
 use File::Path qw(make_path);
 use File::Temp qw(tempdir);
 use IO::Socket::INET;
+use POSIX qw(strftime);
 use ZkProcess;
 
 use constant REALM => 'ZKLOCK.TEST';
@@ -108,6 +109,34 @@ sub certificate
 	return $path;
 }
 
+# dated($name, $ca, $from, $to, $is_ca): a certificate that is valid between those seconds from now. $ca and the
+# result are paths without .crt or .key.
+sub dated
+{
+	my ($self, $name, $ca, @rest) = @_;
+	my ($from, $to) = map { strftime('%Y%m%d%H%M%SZ', gmtime(time + $_)) } @rest[ 0, 1 ];
+	my $constraint = $rest[2] ? 'TRUE' : 'FALSE';
+	my $path = $self->path($name);
+	write_file("$path.index", '');
+	write_file("$path.cnf", <<"END");
+[signer]
+database = $path.index
+new_certs_dir = $self->{dir}
+rand_serial = yes
+default_md = sha256
+policy = names
+x509_extensions = extensions
+[names]
+commonName = supplied
+[extensions]
+basicConstraints = CA:$constraint
+END
+	$self->run('openssl', 'req', @new_key, '-subj', "/CN=$name", '-keyout', "$path.key", '-out', "$path.csr");
+	$self->run('openssl', qw(ca -batch -notext -name signer -config), "$path.cnf", '-cert', "$ca.crt", '-keyfile', "$ca.key",
+		'-startdate', $from, '-enddate', $to, '-in', "$path.csr", '-out', "$path.crt");
+	return $path;
+}
+
 # tls_settings(ca => $authority, client => $name): lines for postgresql.conf. The client '' has no certificate.
 sub tls_settings
 {
@@ -185,6 +214,22 @@ END
 }
 
 sub kdc_log { my ($self) = @_; return read_file($self->path('kdc/log')) // ''; }
+
+# tickets_issued($client, $server): how many the KDC has issued. The names have no realm.
+sub tickets_issued
+{
+	my ($self, $client, $server) = @_;
+	return scalar(() = $self->kdc_log =~ /TGS_REQ.*ISSUE.* \Q$client\E@\S+ for \Q$server\E@/g);
+}
+
+# krb5_conf($name, $edit): the path of a copy of krb5.conf, which $edit has changed in $_.
+sub krb5_conf
+{
+	my ($self, $name, $edit) = @_;
+	local $_ = read_file($self->path('krb5.conf'));
+	$edit->();
+	return $self->secret("$name.conf", $_);
+}
 
 sub freeze_kdc
 {
