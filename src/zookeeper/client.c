@@ -740,11 +740,11 @@ zkl_client_peer(ZklClient *client, char *buf, size_t size)
 		(void) visit_descriptors(ask_peer, &visit);
 }
 
-/* The two ends of an IPv4 connection, as one of its sockets sees them. */
+/* The two ends of a connection, as one of its sockets sees them. Unused bytes are zero. */
 typedef struct Ends
 {
-	struct sockaddr_in local;
-	struct sockaddr_in remote;
+	struct sockaddr_storage local;
+	struct sockaddr_storage remote;
 	bool		other_is_ours;	/* the other socket belongs to this process */
 } Ends;
 
@@ -754,14 +754,14 @@ read_ends(int fd, Ends *ends)
 	socklen_t	len = sizeof(ends->local);
 
 	memset(ends, 0, sizeof(*ends));
-	return getsockname(fd, (struct sockaddr *) &ends->local, &len) == 0 && ends->local.sin_family == AF_INET &&
+	return getsockname(fd, (struct sockaddr *) &ends->local, &len) == 0 &&
 		getpeername(fd, (struct sockaddr *) &ends->remote, &len) == 0;
 }
 
 static bool
-is_same_address(const struct sockaddr_in *a, const struct sockaddr_in *b)
+is_same_address(const struct sockaddr_storage *a, const struct sockaddr_storage *b)
 {
-	return a->sin_addr.s_addr == b->sin_addr.s_addr && a->sin_port == b->sin_port;
+	return memcmp(a, b, sizeof(struct sockaddr_in6)) == 0;
 }
 
 static void

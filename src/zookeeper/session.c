@@ -18,6 +18,7 @@
 #include <string.h>
 
 #include "zookeeper/internal.h"
+#include "zookeeper/relay/addresses.h"
 
 #define NOT_ACCEPTED	"ZooKeeper does not accept the credentials in zklock.credentials_file."
 
@@ -270,7 +271,7 @@ open_client(Zk *zk, ZklTime now)
 {
 	Survivor   *survivor = zk->survivor;
 	char		credentials[ZKL_CREDENTIALS_SIZE];
-	char	   *hosts;
+	char	   *hosts = NULL;
 	ZklRelayTarget relayed = zk_relay_target(zk);
 	int			timeout_ms = (int) (zk->target.session_timeout / 1000);
 
@@ -278,11 +279,10 @@ open_client(Zk *zk, ZklTime now)
 	zk->retry_at = now + RETRY_PERIOD;
 	if (!zk_security_is_possible(zk) || !read_credentials(zk, credentials, now))
 		return;
-	hosts = zk_alloc(zk, strlen(zk->addresses) + strlen(zk->chroot) + 1);
-	sprintf(hosts, "%s%s", zk->addresses, zk->chroot);
-	zk->client = zk_is_relayed(zk) ?
-		zkl_client_open_relayed(&relayed, zk->chroot, timeout_ms, survivor->session, survivor->password) :
-		zkl_client_open(hosts, timeout_ms, survivor->session, survivor->password);
+	if (zk_is_relayed(zk))
+		zk->client = zkl_client_open_relayed(&relayed, zk->chroot, timeout_ms, survivor->session, survivor->password);
+	else if ((hosts = zkl_library_hosts(zk->addresses, zk->chroot)) != NULL)
+		zk->client = zkl_client_open(hosts, timeout_ms, survivor->session, survivor->password);
 	if (zk->client == NULL)
 	{
 		zk_log(zk, NULL, "zklock: could not start the ZooKeeper client library: %m");

@@ -22,6 +22,7 @@
 
 #include "common/resolve.h"
 #include "common/thread.h"
+#include "zookeeper/relay/addresses.h"
 #include "zookeeper/relay/connection.h"
 
 /* After a wrong certificate or wrong credentials, that server is not tried for this long. */
@@ -51,7 +52,7 @@ typedef struct Candidate
 struct ZklRelay
 {
 	bool		(*is_own) (int fd);
-	int			port;
+	char		endpoint[sizeof("127.0.0.1:65535")];	/* of its port */
 	int			ncandidates;
 	Candidate	candidates[ZKL_ADDRESSES_MAX];
 	ZklConnection connection;	/* the thread's */
@@ -226,18 +227,22 @@ read_server(const char *entry, ZklRelayServer *server)
 	return name + len;
 }
 
+/* On a machine with IPv6 only, the library refuses 127.0.0.1. */
 static bool
 open_port(ZklRelay *relay)
 {
-	struct sockaddr_in address = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
-	socklen_t	len = sizeof(address);
-	int			fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+	bool		ipv4 = zkl_library_keeps("127.0.0.1");
+	struct sockaddr_in in = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
+	struct sockaddr_in6 in6 = {.sin6_family = AF_INET6, .sin6_addr = IN6ADDR_LOOPBACK_INIT};
+	struct sockaddr *address = ipv4 ? (struct sockaddr *) &in : (struct sockaddr *) &in6;
+	socklen_t	len = ipv4 ? sizeof(in) : sizeof(in6);
+	int			fd = socket(ipv4 ? AF_INET : AF_INET6, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
 
 	relay->connection.listener = fd;
-	if (fd < 0 || bind(fd, (struct sockaddr *) &address, len) != 0 || listen(fd, SOMAXCONN) != 0 ||
-		getsockname(fd, (struct sockaddr *) &address, &len) != 0)
+	if (fd < 0 || bind(fd, address, len) != 0 || listen(fd, SOMAXCONN) != 0 || getsockname(fd, address, &len) != 0)
 		return false;
-	relay->port = ntohs(address.sin_port);
+	snprintf(relay->endpoint, sizeof(relay->endpoint), "%s:%u", ipv4 ? "127.0.0.1" : "::1",
+			 ntohs(ipv4 ? in.sin_port : in6.sin6_port));
 	return true;
 }
 
@@ -282,12 +287,12 @@ zkl_relay_start(const ZklRelayTarget *target, bool (*is_own) (int fd))
 char *
 zkl_relay_hosts(const ZklRelay *relay, const char *chroot)
 {
-	char	   *hosts = malloc(relay->ncandidates * sizeof("127.0.0.1:65535,") + strlen(chroot));
-	char	   *end = hosts;
+	char		list[ZKL_ADDRESSES_MAX * sizeof(relay->endpoint)] = "";
+	char	   *end = list;
 
-	for (int i = 0; hosts != NULL && i < relay->ncandidates; i++)
-		end += sprintf(end, "127.0.0.1:%d%s", relay->port, i + 1 < relay->ncandidates ? "," : chroot);
-	return hosts;
+	for (int i = 0; i < relay->ncandidates; i++)
+		end = stpcpy(stpcpy(end, i > 0 ? "," : ""), relay->endpoint);
+	return zkl_library_hosts(list, chroot);
 }
 
 void

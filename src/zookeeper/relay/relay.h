@@ -8,6 +8,7 @@
  * thread continues each connection to the next server:
  *
  *	relay.c			the port, the thread, the choice of the server, and reports of failures
+ *	addresses.c		the library's list of addresses, also without a relay
  *	connection.c	one connection: TCP, TLS, and forwarding
  *	login.c			the session handshake and the SASL exchange
  *	digest.c, kerberos.c		the mechanisms
