@@ -588,8 +588,7 @@ zk_on_parent_reply(Zk *zk, ZklOp *op, ZklTime now)
 	if (slot->step == SLOT_FREE || op->turn != slot->turn)
 		return;
 	charge(zk, op);
-	if (op->rc != ZKL_RC_OK && op->rc != ZKL_RC_NODEEXISTS && slot->parent_rc == ZKL_RC_OK)
-		slot->parent_rc = op->rc;
+	slot->parent_rc = zk_mkdirs_result(slot->parent_rc, op->rc);
 }
 
 /* A deletion was answered. Who waits for that node hears if it is gone. */
@@ -627,13 +626,7 @@ zk_on_queue_reply(Zk *zk, ZklOp *op, ZklTime now)
 	{
 		case ZKL_OP_MKDIRS:
 			charge(zk, op);
-
-			/*
-			 * what was refused higher up is of interest if this one is not
-			 * there
-			 */
-			zkl_queue_made_dirs(queue, slot->parent_rc == ZKL_RC_OK || op->rc == ZKL_RC_OK ||
-								op->rc == ZKL_RC_NODEEXISTS ? op->rc : slot->parent_rc);
+			zkl_queue_made_dirs(queue, zk_mkdirs_result(slot->parent_rc, op->rc));
 			break;
 		case ZKL_OP_CREATE:
 			note_dir(zk, slot, op->rc);

@@ -93,7 +93,7 @@ typedef struct Slot
 	bool		alone;			/* not in a batch: one that it was in failed */
 	bool		made_dirs;		/* or may have */
 	bool		had_node;
-	int			parent_rc;		/* first refusal while making parents */
+	int			parent_rc;		/* see zk_mkdirs_result() */
 	uint64_t	dir_hash;		/* of the directory's path */
 	int			cost;			/* bytes of path, see NODE_BUDGET */
 	int			watches;		/* watches that it may set, each for that cost */
@@ -252,6 +252,7 @@ struct ZklCoordinator
 	uint32_t	connection;		/* number of the latest one */
 	bool		member_known;	/* our member node exists */
 	char		member_path[ZKL_PATH_SIZE];
+	int			root_rc;		/* of its parents; see zk_mkdirs_result() */
 	int64_t		zxid;			/* of the session's latest write; 0 = none */
 	ZklTime		disconnected_at;
 	ZklTime		handshake_bound;	/* at or before the handshake was sent */
@@ -350,6 +351,19 @@ static inline bool
 zk_is_lost_reply(const ZklOp *op)
 {
 	return op->rc == ZKL_RC_CONNECTIONLOSS || op->rc == ZKL_RC_OPERATIONTIMEOUT;
+}
+
+/*
+ * Returns the result of creating a path from the top down, given that of the parents and the reply for
+ * the next level. ZooKeeper checks the right to create a node before it checks whether the node exists.
+ * A refusal therefore counts only if the next level finds its parent missing.
+ */
+static inline int
+zk_mkdirs_result(int parents_rc, int rc)
+{
+	if (rc == ZKL_RC_NONODE && parents_rc != ZKL_RC_OK)
+		return parents_rc;
+	return rc == ZKL_RC_NODEEXISTS ? ZKL_RC_OK : rc;
 }
 
 /* There is no going on: the worker ends. */

@@ -959,9 +959,30 @@ tell_refusal(Zk *zk, const char *what, int rc)
 	zk_trouble(zk, rc == ZKL_RC_NOAUTH || rc == ZKL_RC_INVALIDACL ? ZKL_TROUBLE_PERMISSION : ZKL_TROUBLE_REFUSED, text);
 }
 
+/* Report why the member node has no parent. "rc" is the result of creating the parents. */
+static void
+tell_missing_parent(Zk *zk, int rc)
+{
+	char		text[ZKL_TROUBLE_SIZE];
+
+	if (rc == ZKL_RC_NONODE && zk->chroot[0] != '\0')
+	{
+		snprintf(text, sizeof(text), "a parent of zklock.root does not exist in ZooKeeper; zklock.hosts ends in the chroot \"%.120s\": create that node first",
+				 zk->chroot);
+		zk_trouble(zk, ZKL_TROUBLE_REFUSED, text);
+	}
+	else if (rc == ZKL_RC_NONODE)
+		zk_trouble(zk, ZKL_TROUBLE_REFUSED, "a parent of zklock.root does not exist in ZooKeeper");
+	else if (rc != ZKL_RC_OK)
+		tell_refusal(zk, "zklock.root", rc);
+}
+
 static void
 on_member(Zk *zk, ZklOp *op, ZklTime now)
 {
+	int			root_rc = zk->root_rc;
+
+	zk->root_rc = ZKL_RC_OK;
 	note_write(zk, op, now);
 	if (op->rc == ZKL_RC_OK)
 	{
@@ -979,8 +1000,9 @@ on_member(Zk *zk, ZklOp *op, ZklTime now)
 	}
 	else if (is_refusal(zk, op))
 	{
-		/* what keeps its parent from being there was said before */
-		if (op->rc != ZKL_RC_NONODE)
+		if (op->rc == ZKL_RC_NONODE)
+			tell_missing_parent(zk, root_rc);
+		else
 			tell_refusal(zk, "a node below zklock.root", op->rc);
 		note_refusal(zk, now);
 	}
@@ -991,16 +1013,5 @@ static void
 on_root(Zk *zk, ZklOp *op, ZklTime now)
 {
 	note_write(zk, op, now);
-	if (op->rc == ZKL_RC_NONODE && zk->chroot[0] != '\0')
-	{
-		char		text[ZKL_TROUBLE_SIZE];
-
-		snprintf(text, sizeof(text), "a parent of zklock.root does not exist in ZooKeeper; zklock.hosts ends in the chroot \"%.120s\": create that node first",
-				 zk->chroot);
-		zk_trouble(zk, ZKL_TROUBLE_REFUSED, text);
-	}
-	else if (op->rc == ZKL_RC_NONODE)
-		zk_trouble(zk, ZKL_TROUBLE_REFUSED, "a parent of zklock.root does not exist in ZooKeeper");
-	else if (op->rc != ZKL_RC_OK && op->rc != ZKL_RC_NODEEXISTS && is_refusal(zk, op))
-		tell_refusal(zk, "zklock.root", op->rc);
+	zk->root_rc = zk_is_lost_reply(op) ? ZKL_RC_OK : zk_mkdirs_result(zk->root_rc, op->rc);
 }

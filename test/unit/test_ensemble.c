@@ -1030,10 +1030,42 @@ test_suspect_is_not_adopted(void)
 	end();
 }
 
+/* Request /zk/a/b, whose directory is missing, and answer the creation of its three levels. Returns whether it is refused. */
+static bool
+is_refused_after(int root_rc, int parent_rc, int directory_rc)
+{
+	const int	replies[] = {root_rc, parent_rc, directory_rc, ZKL_RC_NONODE};
+	ZklEvent	event;
+	bool		refused;
+
+	begin();
+	want(0, "a/b");
+	(void) zkl_zookeeper.run(zk);
+	answer(request_of(ZKL_KIND_CREATE, 0), ZKL_RC_NONODE);
+	answer(request_of(ZKL_KIND_LIST, 0), ZKL_RC_NONODE);
+	(void) zkl_zookeeper.run(zk);
+	for (size_t i = 0; i < sizeof(replies) / sizeof(replies[0]); i++)
+		answer(request_of(ZKL_KIND_CREATE, 0), replies[i]);
+	refused = event_of(ZKL_EVENT_REFUSED, &event) && event.refusal == ZKL_REFUSAL_DENIED;
+	end();
+	return refused;
+}
+
+static void
+test_closed_parent(void)
+{
+	CHECK(!is_refused_after(ZKL_RC_NOAUTH, ZKL_RC_NODEEXISTS, ZKL_RC_NONODE), "a removed directory below a closed parent is no refusal");
+	CHECK(!is_refused_after(ZKL_RC_NOAUTH, ZKL_RC_CONNECTIONLOSS, ZKL_RC_CONNECTIONLOSS), "nor are lost replies");
+	CHECK(is_refused_after(ZKL_RC_NOAUTH, ZKL_RC_NONODE, ZKL_RC_NONODE), "a root that cannot be created is one");
+	CHECK(is_refused_after(ZKL_RC_NODEEXISTS, ZKL_RC_NOAUTH, ZKL_RC_NONODE), "so is a parent that cannot be created");
+	CHECK(is_refused_after(ZKL_RC_NODEEXISTS, ZKL_RC_NODEEXISTS, ZKL_RC_NOAUTH), "and a directory");
+}
+
 int
 main(void)
 {
 	test_chroot_in_budget();
+	test_closed_parent();
 	test_suspect_is_not_adopted();
 	test_deletion_in_second_pass();
 	test_deletion_without_company();
