@@ -490,7 +490,8 @@ typedef struct ZklCoordinatorHealth
 typedef enum ZklLogLevel
 {
 	ZKL_LOG_DEBUG,
-	ZKL_LOG_LOG
+	ZKL_LOG_LOG,
+	ZKL_LOG_WARNING
 } ZklLogLevel;
 
 /* What an implementation may call of its worker. */
@@ -616,7 +617,7 @@ typedef struct ZklCoordinatorOps
  * with the same sizes, in case that the number was forgotten.
  * ------------------------------------------------------------------------
  */
-#define ZKL_LIBRARY_NUMBER	7
+#define ZKL_LIBRARY_NUMBER	8
 #define ZKL_LIBRARY_SIZES \
 	{ \
 		sizeof(ZklCoordinatorOps), sizeof(ZklTarget), sizeof(ZklHost), sizeof(ZklWant), \

@@ -20,32 +20,7 @@
 
 #define TICK_PERIOD		ZKL_MS(1000)
 
-/* While the TLS files are not usable, they are checked again after this many ticks. */
-#define TLS_CHECK_TICKS	2
-
-/* What is wrong with the TLS files; "" = nothing. A process has one coordinator. */
-static char tls_fault[ZKL_ETCD_TEXT_SIZE];
-
-/*
- * Report TLS files that are not usable. An open connection does not need them, so without this
- * check a mistake would show only when that connection fails, and would then cost all locks.
- */
-static void
-check_tls_files(Etcd *etcd)
-{
-	ZklTlsFiles files = {etcd->files[0], etcd->files[1], etcd->files[2]};
-	char		fault[ZKL_ETCD_TEXT_SIZE];
-	char		text[ZKL_TROUBLE_SIZE] = "";
-
-	if (zkl_hosts_scheme(etcd->hosts, NULL) != ZKL_SCHEME_ETCDS || zkl_tls_check(&files, fault, sizeof(fault)))
-		fault[0] = '\0';
-	else
-		snprintf(text, sizeof(text), "%s; new connections to etcd fail until this is corrected", fault);
-	if (fault[0] != '\0' && strcmp(fault, tls_fault) != 0)
-		etcd_log(&etcd->reporter, NULL, "zklock: %s", text);
-	snprintf(tls_fault, sizeof(tls_fault), "%s", fault);
-	etcd_trouble(&etcd->reporter, ZKL_TROUBLE_TLS_FILES, text);
-}
+static void apply_settings(Etcd *etcd);
 
 static void
 tick(Etcd *etcd, ZklTime now)
@@ -54,8 +29,8 @@ tick(Etcd *etcd, ZklTime now)
 		return;
 	etcd->next_tick = now + TICK_PERIOD;
 	etcd->ticks++;
-	if (tls_fault[0] != '\0' && etcd->ticks % TLS_CHECK_TICKS == 0)
-		check_tls_files(etcd);
+	if (zkl_tls_review_is_due(&etcd->tls_review))
+		apply_settings(etcd);
 	etcd_contenders_tick(etcd);
 	etcd_status_if_due(&etcd->conn, now);
 	etcd_sweep_if_due(etcd, now);
@@ -137,21 +112,25 @@ copy(const ZklTarget *target, const char *text)
 	return copied;
 }
 
-/* The strings of settings that can change are the caller's for now only. */
+/*
+ * Copy the settings. The caller decides when "next_hosts" takes effect. A connection does not use TLS
+ * files that are worse than its previous ones.
+ */
 static void
 set_target(Etcd *etcd, const ZklTarget *target)
 {
-	char	   *hosts = copy(target, target->hosts);
+	ZklTlsReview *review = &etcd->tls_review;
 
-	free(etcd->hosts);
+	free(etcd->next_hosts);
 	for (int i = 0; i < 3; i++)
 		free(etcd->files[i]);
 	etcd->target = *target;
-	etcd->hosts = hosts;
-	etcd->target.hosts = hosts;
+	etcd->target.hosts = etcd->hosts;
+	etcd->next_hosts = copy(target, target->hosts);
 	etcd->target.ssl_ca_file = etcd->files[0] = copy(target, target->ssl_ca_file);
 	etcd->target.ssl_cert_file = etcd->files[1] = copy(target, target->ssl_cert_file);
 	etcd->target.ssl_key_file = etcd->files[2] = copy(target, target->ssl_key_file);
+	zkl_tls_review_configure(review, target, zkl_hosts_scheme(target->hosts, NULL) == ZKL_SCHEME_ETCDS);
 }
 
 static Etcd *
@@ -162,7 +141,11 @@ attach(const ZklTarget *target, ZklTime now, bool *goes_on)
 	if (etcd == NULL)
 		target->host->fail("out of memory");
 	etcd->reporter.host = target->host;
+	etcd->tls_review.coordinator = "etcd";
+	etcd->tls_review.host = target->host;
+	etcd->tls_review.events = &etcd->reporter.events;
 	set_target(etcd, target);
+	etcd->target.hosts = etcd->hosts = copy(target, target->hosts);
 	etcd->survivor = target->survivor;
 	etcd->batch_max = BATCH_MAX;
 	etcd_arena_init(&etcd->arena, target->host->fail);
@@ -172,16 +155,24 @@ attach(const ZklTarget *target, ZklTime now, bool *goes_on)
 	return etcd;
 }
 
-/* Other members, or other files: begin with them at the next connection. */
+/* Switch to the members of the latest reload, unless its TLS files would cost the session. */
+static void
+apply_settings(Etcd *etcd)
+{
+	if (!zkl_tls_review(&etcd->tls_review, etcd->connects > 0, etcd->conn.link == LINK_CONNECTED) ||
+		strcmp(etcd->hosts, etcd->next_hosts) == 0)
+		return;
+	free(etcd->hosts);
+	etcd->target.hosts = etcd->hosts = copy(&etcd->target, etcd->next_hosts);
+	etcd_connection_reload(&etcd->conn, true, zkl_now());
+}
+
 static void
 reload(Etcd *etcd, const ZklTarget *target)
 {
-	bool		others = strcmp(etcd->hosts, target->hosts) != 0;
-
 	set_target(etcd, target);
-	tls_fault[0] = '\0';
-	check_tls_files(etcd);
-	etcd_connection_reload(&etcd->conn, others, zkl_now());
+	etcd_connection_reload(&etcd->conn, false, zkl_now());
+	apply_settings(etcd);
 }
 
 static void

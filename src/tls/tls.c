@@ -15,186 +15,117 @@
 #include <arpa/inet.h>
 #include <errno.h>
 #include <netinet/in.h>
+#include <pthread.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include <openssl/err.h>
-#include <openssl/pem.h>
 #include <openssl/ssl.h>
 #include <openssl/x509v3.h>
 
-#include "common/readfile.h"
+#include "tls/files.h"
 
-/* A message shows only the end of a longer path, so that the cause still fits. */
-#define PATH_SHOWN	80
+#define LABEL_MAX			63
+#define LABEL_CHARACTERS	"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-"
+
+/* The TLS files as they were loaded at one time. */
+typedef struct Loaded
+{
+	SSL_CTX    *context;		/* NULL = none */
+	ZklTlsReport report;
+} Loaded;
 
 struct ZklTls
 {
-	SSL_CTX    *context;
+	Loaded		files;
 	SSL		   *ssl;
 	ZklCoordinatorKind peer;
 	bool		established;	/* the handshake has ended */
+	bool		accepted;		/* the server has sent data */
 	ZklTlsFault fault;
-	char		error[192];
+	char		error[ZKL_TLS_TEXT_SIZE];
 };
 
+/* The files of the latest connection that a server accepted, and the CA that verified that server. */
+static pthread_mutex_t working_mutex = PTHREAD_MUTEX_INITIALIZER;
+static Loaded working;
+static X509 *working_ca;
+
+static atomic_bool fell_back;
+
 static bool
-is_given(const char *file)
+has_expired(const ZklTlsReport *report)
 {
-	return file != NULL && file[0] != '\0';
+	return report->not_after != 0 && time(NULL) >= report->not_after;
 }
 
-/* The newest error of OpenSSL's queue, for people. */
-static const char *
-openssl_text(void)
+/* With TLS 1.3, only the server's first data shows that it has accepted the client certificate. */
+static void
+note_accepted(ZklTls *tls)
 {
-	unsigned long code = ERR_peek_last_error();
-	const char *reason = code != 0 ? ERR_reason_error_string(code) : NULL;
+	STACK_OF(X509) *chain = SSL_get0_verified_chain(tls->ssl);
 
-	return reason != NULL ? reason : "unknown error";
+	tls->accepted = true;
+	pthread_mutex_lock(&working_mutex);
+	SSL_CTX_free(working.context);
+	working = tls->files;
+	SSL_CTX_up_ref(working.context);
+	X509_free(working_ca);
+	working_ca = sk_X509_value(chain, sk_X509_num(chain) - 1);
+	if (working_ca != NULL)
+		X509_up_ref(working_ca);
+	pthread_mutex_unlock(&working_mutex);
 }
 
-/* An encrypted key would ask at the terminal. */
-static int
-no_passphrase(char *buf, int size, int writing, void *data)
+/* Load the files into "*fresh", and copy the working ones to "*previous". The caller frees both contexts. */
+static void
+load_files(const ZklTlsFiles *files, Loaded *fresh, Loaded *previous)
 {
-	(void) buf;
-	(void) size;
-	(void) writing;
-	(void) data;
-	return 0;
+	X509	   *ca;
+	bool		has_previous;
+
+	pthread_mutex_lock(&working_mutex);
+	*previous = working;
+	has_previous = previous->context != NULL && SSL_CTX_up_ref(previous->context) == 1;
+	ca = working_ca != NULL && X509_up_ref(working_ca) == 1 ? working_ca : NULL;
+	pthread_mutex_unlock(&working_mutex);
+
+	fresh->context = zkl_tls_load(files, ca, &fresh->report);
+	X509_free(ca);
+	fresh->report.flaws_are_accepted = has_previous && previous->report.flaw[0] != '\0';
+	fresh->report.previous_has_expired = has_previous && !fresh->report.flaws_are_accepted && has_expired(&previous->report);
 }
 
-/*
- * Read a PEM file and pass it to "use", as a BIO and as text. "use" returns NULL, or what is
- * wrong with the file, as a predicate. The setting "name" is for the error.
- */
-static bool
-load(SSL_CTX *context, const char *name, const char *file, bool secret,
-	 const char *(*use) (SSL_CTX *, BIO *, const char *), char *error, size_t size)
+/* Get the files for a new connection: the configured ones, unless those that have worked are better. */
+static Loaded
+choose_files(const ZklTlsFiles *files)
 {
-	const char *wrong;
-	size_t		len;
-	char	   *bytes = zkl_file_read(file, secret, &len, &wrong);
-	size_t		skipped = strlen(file) > PATH_SHOWN ? strlen(file) - PATH_SHOWN : 0;
+	Loaded		fresh;
+	Loaded		previous;
+	const ZklTlsReport *report = &fresh.report;
 
-	if (bytes != NULL)
+	load_files(files, &fresh, &previous);
+	if (previous.context != NULL &&
+		(fresh.context == NULL || (report->flaw[0] != '\0' && !report->flaws_are_accepted && !report->previous_has_expired)))
 	{
-		BIO		   *bio = BIO_new_mem_buf(bytes, (int) len);
-
-		ERR_clear_error();
-		if (bio == NULL)
-			wrong = "could not be read: out of memory";
-		else if ((wrong = use(context, bio, bytes)) != NULL && strstr(bytes, "-----BEGIN ") == NULL)
-			wrong = len == 0 ? "is empty" :
-				zkl_file_is_utf16(bytes, len) ? "is encoded in UTF-16; save it as ASCII" :
-				"is not in PEM format; convert DER or PKCS#12 with openssl";
-		BIO_free(bio);
-		zkl_file_free(bytes, len);
+		SSL_CTX_free(fresh.context);
+		fell_back = true;
+		return previous;
 	}
-	if (wrong != NULL)
-		snprintf(error, size, "%s \"%s%s\" %s", name, skipped > 0 ? "..." : "", file + skipped, wrong);
-	return wrong == NULL;
-}
-
-/* A predicate for a file that OpenSSL has just refused; valid until the thread's next call. */
-static const char *
-refused_by_openssl(void)
-{
-	static _Thread_local char text[96];
-
-	snprintf(text, sizeof(text), "is damaged or not usable: %s", openssl_text());
-	return text;
-}
-
-static const char *
-certificate_fault(const char *text)
-{
-	return strstr(text, "CERTIFICATE-----") == NULL ? "contains no certificate" : refused_by_openssl();
-}
-
-/* What a file of PEM has of certificates is handed to "take", which may keep it; false if it refuses one. */
-static bool
-each_certificate(BIO *bio, bool (*take) (SSL_CTX *, X509 *), SSL_CTX *context)
-{
-	X509	   *x509;
-	bool		taken = true;
-
-	while (taken && (x509 = PEM_read_bio_X509_AUX(bio, NULL, no_passphrase, NULL)) != NULL)
+	SSL_CTX_free(previous.context);
+	if (fresh.context != NULL)
 	{
-		taken = take(context, x509);
-		X509_free(x509);
+		SSL_CTX_set_min_proto_version(fresh.context, TLS1_2_VERSION);
+		SSL_CTX_set_mode(fresh.context, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
+		SSL_CTX_set_session_cache_mode(fresh.context, SSL_SESS_CACHE_OFF);
+
+		/* If this fails, no server is trusted. */
+		if (files->ca == NULL || files->ca[0] == '\0')
+			(void) SSL_CTX_set_default_verify_paths(fresh.context);
 	}
-	return taken;
-}
-
-static bool
-add_authority(SSL_CTX *context, X509 *x509)
-{
-	return X509_STORE_add_cert(SSL_CTX_get_cert_store(context), x509) == 1;
-}
-
-/* Each certificate of the file is trusted, also an intermediate CA without its root, as in etcdctl. */
-static const char *
-use_authorities(SSL_CTX *context, BIO *bio, const char *text)
-{
-	X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(context), X509_V_FLAG_PARTIAL_CHAIN);
-	if (each_certificate(bio, add_authority, context) &&
-		sk_X509_OBJECT_num(X509_STORE_get0_objects(SSL_CTX_get_cert_store(context))) > 0)
-		return NULL;
-	return certificate_fault(text);
-}
-
-/* The first one is ours, by which the server is to know us; the others are its chain. */
-static bool
-add_certificate(SSL_CTX *context, X509 *x509)
-{
-	return SSL_CTX_get0_certificate(context) == NULL ?
-		SSL_CTX_use_certificate(context, x509) == 1 : SSL_CTX_add1_chain_cert(context, x509) == 1;
-}
-
-static const char *
-use_certificate(SSL_CTX *context, BIO *bio, const char *text)
-{
-	if (each_certificate(bio, add_certificate, context) && SSL_CTX_get0_certificate(context) != NULL)
-		return NULL;
-	return certificate_fault(text);
-}
-
-static const char *
-use_key(SSL_CTX *context, BIO *bio, const char *text)
-{
-	EVP_PKEY   *key = PEM_read_bio_PrivateKey(bio, NULL, no_passphrase, NULL);
-	const char *wrong = NULL;
-
-	if (key == NULL && strstr(text, "ENCRYPTED") != NULL)
-		wrong = "is encrypted; remove the passphrase with \"openssl pkey\"";
-	else if (key == NULL && strstr(text, "PRIVATE KEY-----") == NULL)
-		wrong = "contains no private key";
-	else if (key != NULL && X509_check_private_key(SSL_CTX_get0_certificate(context), key) != 1)
-		wrong = "does not match the first certificate in zklock.ssl_cert_file";
-	else if (key == NULL || SSL_CTX_use_PrivateKey(context, key) != 1)
-		wrong = refused_by_openssl();
-	EVP_PKEY_free(key);
-	return wrong;
-}
-
-static bool
-load_files(SSL_CTX *context, const ZklTlsFiles *files, char *error, size_t size)
-{
-	if (is_given(files->cert) != is_given(files->key))
-	{
-		snprintf(error, size, "zklock.ssl_cert_file and zklock.ssl_key_file must be set together");
-		return false;
-	}
-	if (is_given(files->ca) ?
-		!load(context, "zklock.ssl_ca_file", files->ca, false, use_authorities, error, size) :
-		SSL_CTX_set_default_verify_paths(context) != 1)
-		return false;
-	return !is_given(files->cert) ||
-		(load(context, "zklock.ssl_cert_file", files->cert, false, use_certificate, error, size) &&
-		 load(context, "zklock.ssl_key_file", files->key, true, use_key, error, size));
+	return fresh;
 }
 
 const char *
@@ -204,28 +135,56 @@ zkl_tls_init(void)
 	return NULL;
 }
 
-bool
-zkl_tls_check(const ZklTlsFiles *files, char *error, size_t size)
+void
+zkl_tls_check(const ZklTlsFiles *files, ZklTlsReport *report)
 {
-	SSL_CTX    *context = SSL_CTX_new(TLS_client_method());
-	bool		usable;
+	Loaded		fresh;
+	Loaded		previous;
 
-	snprintf(error, size, "out of memory");
-	usable = context != NULL && load_files(context, files, error, size);
-	SSL_CTX_free(context);
-	return usable;
+	load_files(files, &fresh, &previous);
+	*report = fresh.report;
+	SSL_CTX_free(fresh.context);
+	SSL_CTX_free(previous.context);
 }
 
-/* Who must the peer be? SNI is for names only. */
+bool
+zkl_tls_fell_back(void)
+{
+	return atomic_exchange(&fell_back, false);
+}
+
+/* Java ends the handshake unless SNI has labels of letters, digits and inner hyphens. */
 static bool
-expect_peer(SSL *ssl, const char *name)
+java_accepts_name(const char *name)
+{
+	for (;;)
+	{
+		size_t		len = strspn(name, LABEL_CHARACTERS);
+
+		if (len == 0 || len > LABEL_MAX || name[0] == '-' || name[len - 1] == '-')
+			return false;
+		if (name[len] != '.')
+			return name[len] == '\0';
+		name += len + 1;
+	}
+}
+
+/* Set the name or address that the server's certificate must have. The check does not depend on SNI. */
+static bool
+expect_peer(SSL *ssl, ZklCoordinatorKind peer, const char *host)
 {
 	unsigned char address[sizeof(struct in6_addr)];
+	char		name[ZKL_HOST_SIZE];
+	int			len = (int) strlen(host);
 
 	SSL_set_verify(ssl, SSL_VERIFY_PEER, NULL);
-	if (inet_pton(AF_INET, name, address) == 1 || inet_pton(AF_INET6, name, address) == 1)
-		return X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(ssl), name) == 1;
-	return SSL_set1_host(ssl, name) == 1 && SSL_set_tlsext_host_name(ssl, name) == 1;
+	if (inet_pton(AF_INET, host, address) == 1 || inet_pton(AF_INET6, host, address) == 1)
+		return X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(ssl), host) == 1;
+
+	/* Certificates and SNI lack the dot at the end of an absolute name. */
+	snprintf(name, sizeof(name), "%.*s", len > 1 && host[len - 1] == '.' ? len - 1 : len, host);
+	return SSL_set1_host(ssl, name) == 1 &&
+		((peer == ZKL_COORDINATOR_ZOOKEEPER && !java_accepts_name(name)) || SSL_set_tlsext_host_name(ssl, name) == 1);
 }
 
 static bool
@@ -254,23 +213,18 @@ zkl_tls_new(int fd, ZklCoordinatorKind peer, const char *name, const ZklTlsFiles
 	if (tls == NULL)
 		return NULL;
 	tls->peer = peer;
-	tls->context = SSL_CTX_new(TLS_client_method());
-	if (tls->context != NULL)
+	tls->files = choose_files(files);
+	if (tls->files.context == NULL)
 	{
-		SSL_CTX_set_min_proto_version(tls->context, TLS1_2_VERSION);
-		SSL_CTX_set_mode(tls->context, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
-		SSL_CTX_set_session_cache_mode(tls->context, SSL_SESS_CACHE_OFF);
-		SSL_CTX_set_default_passwd_cb(tls->context, no_passphrase);
-		if (!load_files(tls->context, files, error, size))
-		{
-			zkl_tls_free(tls);
-			return NULL;
-		}
-		tls->ssl = SSL_new(tls->context);
+		snprintf(error, size, "%s", tls->files.report.error);
+		zkl_tls_free(tls);
+		return NULL;
 	}
+	tls->ssl = SSL_new(tls->files.context);
 	if (tls->ssl == NULL || SSL_set_fd(tls->ssl, fd) != 1 ||
-		!prepare_protocol(tls->ssl, peer) || !expect_peer(tls->ssl, name))
+		!prepare_protocol(tls->ssl, peer) || !expect_peer(tls->ssl, peer, name))
 	{
+		zkl_openssl_failed(error, size);
 		zkl_tls_free(tls);
 		return NULL;
 	}
@@ -284,7 +238,7 @@ zkl_tls_free(ZklTls *tls)
 	if (tls == NULL)
 		return;
 	SSL_free(tls->ssl);
-	SSL_CTX_free(tls->context);
+	SSL_CTX_free(tls->files.context);
 	free(tls);
 }
 
@@ -317,15 +271,17 @@ note_error(ZklTls *tls, int errno_then)
 	if (reason == SSL_R_CERTIFICATE_VERIFY_FAILED)
 		snprintf(tls->error, sizeof(tls->error), "the server's certificate was not accepted: %s",
 				 X509_verify_cert_error_string(verdict));
+	else if (is_certificate_alert(reason) && tls->files.report.flaw[0] != '\0')
+		snprintf(tls->error, sizeof(tls->error), "the server refused the client certificate: %.148s", tls->files.report.flaw);
 	else if (is_certificate_alert(reason))
 		snprintf(tls->error, sizeof(tls->error), "TLS: %s; the server requires a client certificate that it trusts (zklock.ssl_cert_file)",
-				 openssl_text());
+				 zkl_openssl_text());
 	else if (reason == SSL_R_WRONG_VERSION_NUMBER)
 		snprintf(tls->error, sizeof(tls->error), "a server without TLS answers there (%s)", plain);
 	else if (closed && !tls->established)
 		snprintf(tls->error, sizeof(tls->error), "the server closed the connection at the TLS handshake, as one without TLS does (%s)", plain);
 	else if (!closed)
-		snprintf(tls->error, sizeof(tls->error), "TLS: %s", openssl_text());
+		snprintf(tls->error, sizeof(tls->error), "TLS: %s", zkl_openssl_text());
 	else if (errno_then != 0)
 		snprintf(tls->error, sizeof(tls->error), "%s", strerror(errno_then));
 	else
@@ -376,9 +332,14 @@ zkl_tls_handshake(ZklTls *tls)
 ZklTlsResult
 zkl_tls_read(ZklTls *tls, void *bytes, size_t size, size_t *done)
 {
+	ZklTlsResult result;
+
 	ERR_clear_error();
 	errno = 0;
-	return result_of(tls, SSL_read_ex(tls->ssl, bytes, size, done));
+	result = result_of(tls, SSL_read_ex(tls->ssl, bytes, size, done));
+	if (result == ZKL_TLS_OK && !tls->accepted)
+		note_accepted(tls);
+	return result;
 }
 
 ZklTlsResult

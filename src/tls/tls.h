@@ -3,7 +3,9 @@
  * tls.h
  *	  TLS over a connected socket that does not block, for both coordinators.
  *
- * Certificates are read at each connect, so that files which were replaced are taken.
+ * The files are read for each connection, so that a replaced file takes effect. If they have become
+ * unusable, the connection gets the ones that a server accepted last, which stay in memory.
+ *
  * The server's certificate is always verified: against a CA file, or the system's, and
  * for the name or address that zklock.hosts has.
  *
@@ -20,6 +22,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <sys/types.h>
+#include <time.h>
 
 #include "common/hosts.h"
 
@@ -33,6 +36,36 @@ typedef struct ZklTlsFiles
 								 * by */
 	const char *key;
 } ZklTlsFiles;
+
+#define ZKL_TLS_TEXT_SIZE	192
+#define ZKL_TLS_DATE_SIZE	32
+
+/* The state of the files. Each text names a setting, or is empty. */
+typedef struct ZklTlsReport
+{
+	char		error[ZKL_TLS_TEXT_SIZE];	/* why they cannot be used */
+	char		flaw[ZKL_TLS_TEXT_SIZE];	/* why a server may refuse the
+											 * client certificate */
+	char		skipped[ZKL_TLS_TEXT_SIZE]; /* damage in the CA file */
+	time_t		not_before;		/* the client certificate's validity; 0 =
+								 * there is none */
+	time_t		not_after;
+
+	/* About the client certificate that a server accepted last */
+	bool		flaws_are_accepted; /* it had a flaw then */
+	bool		previous_has_expired;	/* it had none, and has expired since */
+} ZklTlsReport;
+
+/* Write a certificate's date for a message. Returns "text". */
+static inline const char *
+zkl_tls_date(time_t date, char text[ZKL_TLS_DATE_SIZE])
+{
+	struct tm	tm;
+
+	if (gmtime_r(&date, &tm) == NULL || strftime(text, ZKL_TLS_DATE_SIZE, "%Y-%m-%d %H:%M:%S UTC", &tm) == 0)
+		text[0] = '\0';
+	return text;
+}
 
 /* How it went. */
 typedef enum ZklTlsResult
@@ -66,8 +99,11 @@ extern ZklTls *zkl_tls_new(int fd, ZklCoordinatorKind peer, const char *name, co
 						   char *error, size_t size);
 extern void zkl_tls_free(ZklTls *tls);
 
-/* Could a connection use these files now? Returns false, with what is wrong in "error". */
-extern bool zkl_tls_check(const ZklTlsFiles *files, char *error, size_t size);
+/* Read the files as a new connection would, and report their state. */
+extern void zkl_tls_check(const ZklTlsFiles *files, ZklTlsReport *report);
+
+/* Has a connection used earlier files instead of the configured ones, since the last call? */
+extern bool zkl_tls_fell_back(void);
 
 /* The handshake; OK when it is over, and an etcd has agreed to HTTP/2. */
 extern ZklTlsResult zkl_tls_handshake(ZklTls *tls);

@@ -187,7 +187,7 @@ sleep_ms(ZklTime until)
 static void
 log_for_coordinator(ZklLogLevel level, const char *message, const char *detail, const char *hint)
 {
-	ereport(level == ZKL_LOG_DEBUG ? DEBUG1 : LOG,
+	ereport(level == ZKL_LOG_DEBUG ? DEBUG1 : level == ZKL_LOG_WARNING ? WARNING : LOG,
 			(errmsg_internal("%s", message),
 			 detail != NULL ? errdetail_internal("%s", detail) : 0,
 			 hint != NULL ? errhint("%s", hint) : 0));

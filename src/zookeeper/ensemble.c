@@ -34,6 +34,8 @@
  */
 #define MAX_REQUESTS		2000000000
 
+static void apply_settings(Zk *zk);
+
 static void
 receive(Zk *zk)
 {
@@ -153,7 +155,8 @@ tick(Zk *zk, ZklTime now)
 	zk_suspects_send(zk, now);
 	zk_namesakes_send(zk, now);
 	zk_contenders_tick(zk, now);
-	zk_security_tick(zk);
+	if (zkl_tls_review_is_due(&zk->security.review))
+		apply_settings(zk);
 }
 
 /* When does run() want to be called again, if nothing comes in before? */
@@ -344,14 +347,14 @@ memory_size(int nslots)
 	return suspects_for(nslots) * sizeof(Suspect);
 }
 
-/* The strings of settings that can change are the caller's for now only. */
-static void
-set_target(Zk *zk, const ZklTarget *target)
+/* Returns a malloc'ed copy of zklock.hosts without its schemes. */
+static char *
+plain_hosts(Zk *zk, const ZklTarget *target)
 {
-	zk->target = *target;
-	zk->hosts = zk_alloc(zk, strlen(target->hosts) + 1);
-	zkl_hosts_plain(target->hosts, zk->hosts);
-	zk->target.hosts = zk->hosts;
+	char	   *hosts = zk_alloc(zk, strlen(target->hosts) + 1);
+
+	zkl_hosts_plain(target->hosts, hosts);
+	return hosts;
 }
 
 static Zk *
@@ -361,7 +364,8 @@ attach(const ZklTarget *target, ZklTime now, bool *goes_on)
 
 	if (zk == NULL)
 		zk_fail(target->host, "out of memory");
-	set_target(zk, target);
+	zk->target = *target;
+	zk->target.hosts = zk->hosts = plain_hosts(zk, target);
 	zk->survivor = target->survivor;
 	zk->suspects = target->memory;
 	zk->max_suspects = suspects_for(target->nslots);
@@ -375,24 +379,41 @@ attach(const ZklTarget *target, ZklTime now, bool *goes_on)
 	return zk;
 }
 
+/* Switch to the hosts and TLS files of the latest reload, unless those files would cost the session. */
+static void
+apply_settings(Zk *zk)
+{
+	const char *changed;
+
+	if (!zk_security_review(zk))
+		return;
+	changed = zk_security_has_changed(zk) ? "the TLS settings" : NULL;
+	if (zk->next_hosts != NULL)
+	{
+		if (strncmp(zk->hosts, zk->next_hosts, Max(strcspn(zk->hosts, "/"), strcspn(zk->next_hosts, "/"))) != 0)
+			changed = "zklock.hosts";
+		free(zk->hosts);
+		zk->target.hosts = zk->hosts = zk->next_hosts;
+		zk->next_hosts = NULL;
+		if (strcmp(zk->chroot, zk_chroot_of(zk->hosts)) != 0)
+			zk_session_chroot_changed(zk);
+	}
+	if (changed != NULL)
+		snprintf(zk_event(zk, ZKL_EVENT_CANNOT_GO_ON)->text, ZKL_TROUBLE_SIZE,
+				 "%s changed, restarting the worker with the same ZooKeeper session", changed);
+}
+
 static void
 reload(Zk *zk, const ZklTarget *target)
 {
-	char	   *old_hosts = zk->hosts;
-
-	set_target(zk, target);
+	zk->lease.tick = zk->target.tick = target->tick;
 	/* whoever has changed something wants to know what is wrong now */
 	zk->complaint.logged_at = 0;
 	zk->retry_at = 0;
-	zk->lease.tick = target->tick;
-	if (strcmp(zk->chroot, zk_chroot_of(zk->hosts)) != 0)
-		zk_session_chroot_changed(zk);
-	if (strncmp(old_hosts, zk->hosts, Max(strcspn(old_hosts, "/"), strcspn(zk->hosts, "/"))) != 0)
-		snprintf(zk_event(zk, ZKL_EVENT_CANNOT_GO_ON)->text, ZKL_TROUBLE_SIZE,
-				 "zklock.hosts changed, restarting the worker with the same ZooKeeper session");
-	else
-		zk_security_reload(zk, target);
-	free(old_hosts);
+	free(zk->next_hosts);
+	zk->next_hosts = plain_hosts(zk, target);
+	zkl_tls_review_configure(&zk->security.review, target, zkl_hosts_use_tls(target->hosts));
+	apply_settings(zk);
 }
 
 static void

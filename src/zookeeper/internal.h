@@ -33,6 +33,7 @@
 #include "common/readfile.h"
 #include "common/resolve.h"
 #include "coordinator.h"
+#include "tls/review.h"
 #include "zookeeper/client.h"
 #include "zookeeper/lease.h"
 #include "zookeeper/queue.h"
@@ -210,16 +211,17 @@ typedef struct ChildList
 
 typedef struct Security
 {
-	bool		tls;			/* zookeepers:// */
+	bool		tls;			/* this worker uses zookeepers:// */
 	ZklTlsFiles in_use;			/* by this worker's relays; never changed */
-	ZklTlsFiles configured;		/* by the latest reload */
-	char		fault[192];		/* what is wrong with those; "" = nothing */
+	ZklTlsReview review;		/* of those of the latest reload */
 } Security;
 
 struct ZklCoordinator
 {
 	ZklTarget	target;
 	char	   *hosts;			/* its "hosts", our copy, without schemes */
+	char	   *next_hosts;		/* likewise, of a reload that waits for usable
+								 * TLS files; or NULL */
 	Survivor   *survivor;
 
 	ZklEvents	events;
@@ -409,8 +411,8 @@ extern bool zk_is_relayed(const Zk *zk);
 extern ZklRelayTarget zk_relay_target(const Zk *zk);
 extern bool zk_security_is_possible(Zk *zk);
 extern void zk_security_attach(Zk *zk, const ZklTarget *target);
-extern void zk_security_reload(Zk *zk, const ZklTarget *target);
-extern void zk_security_tick(Zk *zk);
+extern bool zk_security_review(Zk *zk);
+extern bool zk_security_has_changed(const Zk *zk);
 extern void zk_security_report_demand(Zk *zk);
 extern void zk_security_report_failures(Zk *zk, ZklTime now);
 

@@ -4,8 +4,8 @@
  *	  TLS and SASL as the main thread sees them: their settings, and what goes wrong with them.
  *
  * The work is done by a relay (relay/relay.h), which exists only with zookeepers:// or zklock.sasl.
- * A worker keeps the TLS settings that it started with. When they change, it restarts, and the next
- * worker continues the session.
+ * A worker keeps the TLS settings that it started with. When they change and pass their review, it
+ * restarts, and the next worker continues the session.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -15,9 +15,6 @@
 #include <string.h>
 
 #include "zookeeper/internal.h"
-
-/* While the TLS files are not usable, they are checked again after this many ticks. */
-#define TLS_CHECK_TICKS	2
 
 bool
 zk_is_relayed(const Zk *zk)
@@ -60,88 +57,52 @@ zk_security_is_possible(Zk *zk)
  * ------------------------------------------------------------------------
  */
 
-static void
-set_name(Zk *zk, const char **name, const char *value)
+static const char *
+copy_name(Zk *zk, const char *name)
 {
-	size_t		len = value != NULL ? strlen(value) : 0;
-
-	free((void *) *name);
-	*name = memcpy(zk_alloc(zk, len + 1), len > 0 ? value : "", len + 1);
-}
-
-static void
-set_files(Zk *zk, ZklTlsFiles *files, const ZklTarget *target)
-{
-	set_name(zk, &files->ca, target->ssl_ca_file);
-	set_name(zk, &files->cert, target->ssl_cert_file);
-	set_name(zk, &files->key, target->ssl_key_file);
-}
-
-static void
-restart_worker(Zk *zk)
-{
-	snprintf(zk_event(zk, ZKL_EVENT_CANNOT_GO_ON)->text, ZKL_TROUBLE_SIZE,
-			 "the TLS settings changed, restarting the worker with the same ZooKeeper session");
-}
-
-/*
- * Report configured TLS files that are not usable, and switch to those that are. A restart with
- * unusable files would cost all locks, so a worker that has connected waits for their correction.
- */
-static void
-check_tls_files(Zk *zk)
-{
-	Security   *security = &zk->security;
-	const ZklTlsFiles *files = &security->configured;
-	char		fault[sizeof(security->fault)];
-	char		text[ZKL_TROUBLE_SIZE] = "";
-
-	if (!security->tls || zkl_tls_init() != NULL)
-		return;
-	if (zkl_tls_check(files, fault, sizeof(fault)))
-		fault[0] = '\0';
-	else
-		snprintf(text, sizeof(text), "%s; new connections to ZooKeeper fail until this is corrected", fault);
-	if (fault[0] != '\0' && strcmp(fault, security->fault) != 0)
-		zk_log(zk, NULL, "zklock: %s", text);
-	memcpy(security->fault, fault, sizeof(fault));
-	zk_trouble(zk, ZKL_TROUBLE_TLS_FILES, text);
-
-	if ((fault[0] == '\0' || !zk->has_connected) &&
-		(strcmp(files->ca, security->in_use.ca) != 0 || strcmp(files->cert, security->in_use.cert) != 0 ||
-		 strcmp(files->key, security->in_use.key) != 0))
-		restart_worker(zk);
+	return memcpy(zk_alloc(zk, strlen(name) + 1), name, strlen(name) + 1);
 }
 
 void
 zk_security_attach(Zk *zk, const ZklTarget *target)
 {
-	zk->security.tls = zkl_hosts_use_tls(target->hosts);
-	if (!zk->security.tls)
+	Security   *security = &zk->security;
+	ZklTlsReview *review = &security->review;
+
+	security->tls = zkl_hosts_use_tls(target->hosts);
+	review->coordinator = "ZooKeeper";
+	review->host = target->host;
+	review->events = &zk->events;
+	zkl_tls_review_configure(review, target, security->tls);
+	if (!security->tls)
 		return;
-	set_files(zk, &zk->security.in_use, target);
-	set_files(zk, &zk->security.configured, target);
-	check_tls_files(zk);
+	security->in_use.ca = copy_name(zk, review->files.ca);
+	security->in_use.cert = copy_name(zk, review->files.cert);
+	security->in_use.key = copy_name(zk, review->files.key);
+	(void) zk_security_review(zk);
 }
 
-void
-zk_security_reload(Zk *zk, const ZklTarget *target)
+/* Report on the configured TLS files. Returns false if the worker must keep its previous settings. */
+bool
+zk_security_review(Zk *zk)
 {
-	if (zk->security.tls != zkl_hosts_use_tls(target->hosts))
-		restart_worker(zk);
-	else if (zk->security.tls)
-	{
-		set_files(zk, &zk->security.configured, target);
-		zk->security.fault[0] = '\0';
-		check_tls_files(zk);
-	}
+	/* zk_security_is_possible() reports a build without TLS. */
+	if (zk->security.tls && zkl_tls_init() != NULL)
+		return true;
+	return zkl_tls_review(&zk->security.review, zk->connects > 0, zk->link == LINK_CONNECTED);
 }
 
-void
-zk_security_tick(Zk *zk)
+/* Do the configured TLS settings differ from this worker's? */
+bool
+zk_security_has_changed(const Zk *zk)
 {
-	if (zk->security.fault[0] != '\0' && zk->ticks % TLS_CHECK_TICKS == 0)
-		check_tls_files(zk);
+	const Security *security = &zk->security;
+	const ZklTlsFiles *files = &security->review.files;
+
+	if (!security->tls || !security->review.tls)
+		return security->tls != security->review.tls;
+	return strcmp(files->ca, security->in_use.ca) != 0 || strcmp(files->cert, security->in_use.cert) != 0 ||
+		strcmp(files->key, security->in_use.key) != 0;
 }
 
 /* ------------------------------------------------------------------------
@@ -195,10 +156,7 @@ zk_security_report_failures(Zk *zk, ZklTime now)
 	while (zk->client != NULL && zkl_client_next_failure(zk->client, &failure))
 	{
 		if (failure.cause == ZKL_TROUBLE_TLS_FILES)
-		{
-			if (zk->security.fault[0] == '\0')
-				check_tls_files(zk);
-		}
+			zk->security.review.next_check = now;
 		else if (failure.closed && zk->wants_credentials)
 			zk_security_report_demand(zk);
 		else

@@ -62,13 +62,13 @@ $(BUILD)/test_conformance: test_conformance.c $(CONFORMANCE) $(wildcard ../confo
 	$(CC) $(UNIT_CFLAGS) -I../conformance -o $@ $< $(CONFORMANCE) $(LINKED)
 
 # All of src/zookeeper but the client, whose part the test plays.
-ENSEMBLE = $(filter-out $(PARTS),$(filter-out %/client.c,$(wildcard $(SRC)/zookeeper/*.c)) $(addprefix $(SRC)/common/,events.c readfile.c slew.c))
+ENSEMBLE = $(filter-out $(PARTS),$(filter-out %/client.c,$(wildcard $(SRC)/zookeeper/*.c)) $(addprefix $(SRC)/common/,events.c readfile.c slew.c) $(SRC)/tls/review.c)
 ENSEMBLE += $(addprefix $(SRC)/zookeeper/relay/,addresses.c connection.c login.c no_kerberos.c no_openssl.c relay.c)
 $(BUILD)/test_ensemble: test_ensemble.c $(ENSEMBLE) $(LINKED) $(HEADERS) Makefile | $(BUILD)
 	$(CC) $(UNIT_CFLAGS) -o $@ $< $(ENSEMBLE) $(LINKED) -lpthread
 
 # A connection to etcd, where what it needs is installed.
-CHANNEL = $(addprefix $(SRC)/,common/readfile.c tls/tls.c $(addprefix etcd/grpc/,build.c channel.c frame.c messages.pb-c.c outcome.c))
+CHANNEL = $(addprefix $(SRC)/,common/readfile.c tls/files.c tls/tls.c $(addprefix etcd/grpc/,build.c channel.c frame.c messages.pb-c.c outcome.c))
 ifeq ($(shell printf '\#include <nghttp2/nghttp2.h>\n\#include <openssl/ssl.h>\n\#include <protobuf-c/protobuf-c.h>\n' | $(CC) -E - >/dev/null 2>&1 && echo yes),)
 TESTS := $(filter-out $(BUILD)/test_etcd_channel,$(TESTS))
 $(info test_etcd_channel is left out, which needs the packages libnghttp2-dev, libprotobuf-c-dev and libssl-dev)

@@ -789,6 +789,12 @@ main(void)
 	}
 	test_limits();
 	test_goodbye();
+
+	/* no connection has worked yet, so there are no earlier files to use */
+	files.ca = "/nonexistent";
+	CHECK(zkl_etcd_channel_open(epoll, "127.0.0.1:1", "localhost", &files, fail, error, sizeof(error)) == NULL &&
+		  strstr(error, "zklock.ssl_ca_file") != NULL, "a CA file that is not there: %s", error);
+	files.ca = NULL;
 	test_tls();
 	check_stranger("HTTP/1.1 400 Bad Request\r\n\r\n", 28, "a server that speaks HTTP/1");
 	check_stranger("\x15\x03\x01\x00\x02\x02\x0a", 7, "a server that expects TLS");
@@ -808,9 +814,6 @@ main(void)
 	CHECK(hear(ZKL_ETCD_HEARD_BROKEN, &heard, 1) && strstr(heard.text, "refused") != NULL, "nobody listens");
 	finish();
 	CHECK(zkl_etcd_channel_open(epoll, "nonsense", "nonsense", NULL, fail, error, sizeof(error)) == NULL, "no address: %s", error);
-	files.ca = "/nonexistent";
-	CHECK(zkl_etcd_channel_open(epoll, "127.0.0.1:1", "localhost", &files, fail, error, sizeof(error)) == NULL &&
-		  strstr(error, "zklock.ssl_ca_file") != NULL, "a CA file that is not there: %s", error);
 	close(epoll);
 	return check_done();
 }

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * no_openssl.c
- *	  Replaces tls/tls.c and digest.c in a build without OpenSSL.
+ *	  Replaces tls/tls.c, tls/files.c and digest.c in a build without OpenSSL.
  *
  * No TLS connection can be created, so the functions that take one are never called.
  *
@@ -10,6 +10,7 @@
  *-------------------------------------------------------------------------
  */
 #include <stdlib.h>
+#include <string.h>
 
 #include "tls/tls.h"
 #include "zookeeper/relay/mechanism.h"
@@ -24,11 +25,17 @@ zkl_tls_init(void)
 	return "zookeepers://" MISSING;
 }
 
-bool
-zkl_tls_check(const ZklTlsFiles *files, char *error, size_t size)
+void
+zkl_tls_check(const ZklTlsFiles *files, ZklTlsReport *report)
 {
 	(void) files;
-	snprintf(error, size, "%s", zkl_tls_init());
+	memset(report, 0, sizeof(*report));
+	snprintf(report->error, sizeof(report->error), "%s", zkl_tls_init());
+}
+
+bool
+zkl_tls_fell_back(void)
+{
 	return false;
 }
 
@@ -38,7 +45,8 @@ zkl_tls_new(int fd, ZklCoordinatorKind peer, const char *name, const ZklTlsFiles
 	(void) fd;
 	(void) peer;
 	(void) name;
-	(void) zkl_tls_check(files, error, size);
+	(void) files;
+	snprintf(error, size, "%s", zkl_tls_init());
 	return NULL;
 }
 

@@ -61,7 +61,7 @@ sub logs
 
 foreach my $kind (sort keys %file)
 {
-	my $pattern = qr/zklock\.ssl_${kind}_file "\S*new_$kind" could not be opened.*new connections to etcd fail/;
+	my $pattern = qr/zklock\.ssl_${kind}_file "\S*new_$kind" could not be opened.*the previous settings stay in use/;
 	reload_with("zklock.ssl_${kind}_file = '$dir/new_$kind'");
 	trouble_becomes($pattern, "$kind: a reload finds the missing file");
 	logs($pattern, "$kind: the log has it");

@@ -5,7 +5,7 @@ use warnings;
 
 use File::Copy qw(copy);
 use Test::More;
-use PostgreSQL::Test::Utils qw(system_or_bail);
+use PostgreSQL::Test::Utils qw(slurp_file system_or_bail);
 use ZkProcess qw(write_file);
 use ZkTest;
 
@@ -29,6 +29,9 @@ system_or_bail('openssl', 'genpkey', '-algorithm', 'ed25519', '-out', "$dir/ed25
 system_or_bail('openssl', 'x509', '-in', "$dir/client.crt", '-outform', 'der', '-out', "$dir/der.crt");
 my $long = 'x' x 200 . '.key';
 write_file("$dir/$long", '');
+write_file("$dir/java.crt", "\xFE\xED\xFE\xED\0\0\0\2\0\0\0\0");
+write_file("$dir/commented.crt", slurp_file("$dir/otherca.crt") . '# ' . slurp_file("$dir/ca.crt"));
+write_file("$dir/damaged.crt", (slurp_file("$dir/client.crt") =~ s/\n.*//r) . slurp_file("$dir/ca.crt"));
 chmod 0600, glob "$dir/*";
 
 sub conf
@@ -42,6 +45,9 @@ is(sql($node, 'SELECT state FROM zk_session'), 'connected', 'an intermediate CA 
 
 foreach my $case (
 	[ ca => 'otherca.crt', qr/certificate was not accepted/ ],
+	[ ca => 'java.crt', qr/java\.crt" is a Java key store.*keytool/ ],
+	[ ca => 'commented.crt', qr/certificate was not accepted/ ],
+	[ cert => 'damaged.crt', qr/damaged\.crt" is damaged/ ],
 	[ key => 'pkcs8.key', qr/pkcs8\.key" is encrypted/ ],
 	[ key => 'traditional.key', qr/traditional\.key" is encrypted/ ],
 	[ key => 'other.key', qr/other\.key" does not match/ ],
@@ -58,5 +64,14 @@ foreach my $case (
 	ok(defined poll_until(sub { ($text = sql($node, 'SELECT trouble FROM zk_session')) =~ $pattern }), "$setting: $pattern")
 	  or diag $text;
 }
+
+$node->append_conf('postgresql.conf', conf() . "\nzklock.hosts = '" . ($etcd->hosts =~ s/127\.0\.0\.1/localhost./r) . q{'});
+$node->stop;
+{
+	write_file("$dir/names", "localhost. 127.0.0.1\n");
+	local @ENV{qw(LD_PRELOAD ZKTEST_NAMES)} = (shared_library('names'), "$dir/names");
+	$node->start;
+}
+ok(defined poll_until(sub { sql($node, 'SELECT state FROM zk_session') eq 'connected' }), 'an absolute name is verified without its dot');
 $node->stop;
 done_testing();

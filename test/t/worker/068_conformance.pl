@@ -15,7 +15,7 @@ my $seed = $ENV{CONFORM_SEED} || int(rand(1_000_000)) + 1;
 my $zk = coordinator(nodes => 3, proxy => 1, tick => 500)->start;
 
 my $program = PostgreSQL::Test::Utils::tempdir('conform') . '/conform';
-my @sources = (map({ "test/conformance/$_.c" } qw(conform drive order)), 'src/tls/tls.c',
+my @sources = (map({ "test/conformance/$_.c" } qw(conform drive order)), files_below('src/tls', qr/\.c$/),
 	grep({ !m{/(?:kerberos|no_openssl)\.c$} } files_below('src/zookeeper', qr/\.c$/)), files_below('src/etcd', qr/\.c$/),
 	map({ "src/common/$_.c" } qw(contender events hosts lockname nodedata readfile resolve slew)));
 is(system('cc', '-std=gnu11', '-g', '-O1', '-fsanitize=address,undefined', '-fno-sanitize-recover=all',
