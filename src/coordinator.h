@@ -526,6 +526,7 @@ typedef struct ZklTarget
 	const char *server_name;
 	const char *credentials_file;
 	ZklSasl		sasl;
+	const char *krb_service_name;	/* with a slash, a whole principal */
 	bool		creator_only;	/* all rights for our credentials, none for
 								 * others */
 	ZklTime		session_timeout;	/* to ask for; on etcd whole seconds, 4 to

@@ -28,6 +28,8 @@
 /* etcd counts the TTL of a lease in whole seconds. */
 #define ETCD_TIMEOUT_UNIT_MS	1000
 
+#define KRB_SERVICE_NAME_MAX	255
+
 /*
  * Where the coordinator's servers are, and which coordinator that is: see hosts.h. A
  * ZooKeeper chroot has to exist. Reload: the worker connects anew, with the same session.
@@ -55,6 +57,9 @@ char	   *zkl_ssl_key_file = NULL;
 
 /* The SASL mechanism for ZooKeeper, a ZklSasl. Start. */
 int			zkl_sasl = ZKL_SASL_OFF;
+
+/* The service in the servers' Kerberos principal; with a slash, that whole principal. Start. */
+char	   *zkl_krb_service_name = NULL;
 
 /* Who may touch our nodes: anybody, or holders of the same credentials. Start. */
 int			zkl_acl = ZKL_ACL_OPEN;
@@ -254,6 +259,39 @@ check_server_name(char **newval, void **extra, GucSource source)
 	return false;
 }
 
+/* Does the text have the form service, service/instance or service/instance@REALM, without an empty part? */
+static bool
+is_service_or_principal(const char *text)
+{
+	const char *realm = strchr(text, '@');
+
+	if (realm != NULL && (memchr(text, '/', realm - text) == NULL || strpbrk(realm + 1, "/@") != NULL))
+		return false;
+	for (const char *p = text; *p != '\0'; p++)
+		if ((unsigned char) *p <= ' ' || *p == '\\')
+			return false;
+	do
+	{
+		size_t		len = strcspn(text, "/@");
+
+		if (len == 0)
+			return false;
+		text += len;
+	} while (*text++ != '\0');
+	return true;
+}
+
+static bool
+check_krb_service_name(char **newval, void **extra, GucSource source)
+{
+	if (strlen(*newval) <= KRB_SERVICE_NAME_MAX && is_service_or_principal(*newval))
+		return true;
+	GUC_check_errdetail("The value must be a service name or a principal with a slash, of at most %d bytes and without spaces or backslashes.",
+						KRB_SERVICE_NAME_MAX);
+	GUC_check_errhint("Write it as service, service/instance or service/instance@REALM.");
+	return false;
+}
+
 static const char *
 default_server_name(void)
 {
@@ -331,6 +369,10 @@ zkl_settings_define(void)
 							 "The credentials are in zklock.credentials_file.",
 							 &zkl_sasl, ZKL_SASL_OFF, sasl_options,
 							 PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
+	DefineCustomStringVariable("zklock.krb_service_name",
+							   "Sets the Kerberos service name of the ZooKeeper servers.",
+							   "A value with a slash is the whole principal of all servers.", &zkl_krb_service_name, "zookeeper",
+							   PGC_POSTMASTER, GUC_SUPERUSER_ONLY, check_krb_service_name, NULL, NULL);
 	DefineCustomEnumVariable("zklock.acl",
 							 "Sets the ACL of the nodes that this server creates in ZooKeeper.",
 							 "All servers that share locks need the same credentials for \"creator\".",

@@ -48,6 +48,7 @@ extern char *zkl_ssl_ca_file;
 extern char *zkl_ssl_cert_file;
 extern char *zkl_ssl_key_file;
 extern int	zkl_sasl;
+extern char *zkl_krb_service_name;
 extern int	zkl_acl;
 extern int	zkl_session_timeout;
 extern int	zkl_server_tick_time;

@@ -218,6 +218,7 @@ current_target(void)
 		.server_name = zkl_server_name,
 		.credentials_file = zkl_credentials_file,
 		.sasl = (ZklSasl) zkl_sasl,
+		.krb_service_name = zkl_krb_service_name,
 		.creator_only = zkl_acl == ZKL_ACL_CREATOR,
 		.session_timeout = ZKL_MS(zkl_session_timeout_to_ask()),
 		.pid = MyProcPid,

@@ -413,6 +413,7 @@ reload(Zk *zk, const ZklTarget *target)
 	free(zk->next_hosts);
 	zk->next_hosts = plain_hosts(zk, target);
 	zkl_tls_review_configure(&zk->security.review, target, zkl_hosts_use_tls(target->hosts));
+	zk_session_log_in_again(zk, zkl_now());
 	apply_settings(zk);
 }
 

@@ -214,6 +214,8 @@ typedef struct Security
 	bool		tls;			/* this worker uses zookeepers:// */
 	ZklTlsFiles in_use;			/* by this worker's relays; never changed */
 	ZklTlsReview review;		/* of those of the latest reload */
+	ZklCauses	ticket_causes;	/* why tickets are missing, in the log */
+	bool		was_cut;		/* the worker has caused the next failure */
 } Security;
 
 struct ZklCoordinator
@@ -400,6 +402,7 @@ extern void zk_session_event(Zk *zk, ZklClientEvent event, ZklTime now);
 extern void zk_session_end(Zk *zk, const char *why, bool close);
 extern void zk_session_to_end(Zk *zk, const char *why);
 extern void zk_session_chroot_changed(Zk *zk);
+extern void zk_session_log_in_again(Zk *zk, ZklTime now);
 extern void zk_connection_advance(Zk *zk, ZklTime now);
 extern void zk_heartbeat_if_due(Zk *zk, ZklTime now);
 extern void zk_lease_release_held_back(Zk *zk);

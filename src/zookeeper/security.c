@@ -30,7 +30,8 @@ zk_relay_target(const Zk *zk)
 		.servers = zk->addresses,
 		.tls_files = zk->security.tls ? &zk->security.in_use : NULL,
 		.sasl = zk->target.sasl,
-		.credentials_file = zk->target.credentials_file
+		.credentials_file = zk->target.credentials_file,
+		.krb_service_name = zk->target.krb_service_name
 	};
 
 	return target;
@@ -147,6 +148,15 @@ report_failure(Zk *zk, const ZklFailure *failure, ZklTime now)
 	zk_trouble(zk, failure->cause, text);
 }
 
+/* The worker may still have an earlier ticket, or use other servers, so only the log says this. */
+static void
+report_missing_ticket(Zk *zk, const ZklFailure *failure, ZklTime now)
+{
+	if (zkl_cause_is_new(&zk->security.ticket_causes, failure->text, now))
+		zk_log(zk, "An open connection is not affected, and earlier tickets stay in use until they expire.",
+			   "zklock: could not prepare a later connection to ZooKeeper: %s", failure->text);
+}
+
 /* Report why the relay's connections have ended. session.c clears the entries when a write succeeds. */
 void
 zk_security_report_failures(Zk *zk, ZklTime now)
@@ -155,7 +165,11 @@ zk_security_report_failures(Zk *zk, ZklTime now)
 
 	while (zk->client != NULL && zkl_client_next_failure(zk->client, &failure))
 	{
-		if (failure.cause == ZKL_TROUBLE_TLS_FILES)
+		if (failure.in_advance)
+			report_missing_ticket(zk, &failure, now);
+		else if (zk->security.was_cut)
+			zk->security.was_cut = false;
+		else if (failure.cause == ZKL_TROUBLE_TLS_FILES)
 			zk->security.review.next_check = now;
 		else if (failure.closed && zk->wants_credentials)
 			zk_security_report_demand(zk);

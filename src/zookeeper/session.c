@@ -621,6 +621,22 @@ replace_client(Zk *zk, ZklTime now)
 	open_client(zk, now);
 }
 
+/*
+ * A connection keeps the identity with which it began. If it has no lease, that identity may lack a
+ * right, and the next connection uses the credentials that are in the files now.
+ */
+void
+zk_session_log_in_again(Zk *zk, ZklTime now)
+{
+	if (!zk_is_relayed(zk) || zk->link != LINK_CONNECTED || zk->lease.deadline > now)
+		return;
+	zk->last_kick = now;
+	look_at_sockets(zk, now);
+	zk_log(zk, NULL, "zklock: there is no lease, connecting again with the current credentials");
+	zk->security.was_cut = true;
+	zkl_client_kick(zk->client);
+}
+
 /* The names are known: note what is new about them. */
 static void
 take_addresses(Zk *zk, const char *addresses)

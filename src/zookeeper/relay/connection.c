@@ -18,6 +18,8 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include "zookeeper/relay/tickets.h"
+
 /* The largest TLS record. */
 #define BUFFER_SIZE		16384
 
@@ -25,6 +27,11 @@
 
 /* How long the server gets to close the session; less than zkl_relay_stop() waits. */
 #define CLOSE_PATIENCE	ZKL_MS(180)
+
+/* How long a connection waits for a ticket: without one, and with one from the previous keytab. */
+#define TICKET_PATIENCE		ZKL_MS(1000)
+#define NEW_KEYTAB_PATIENCE	ZKL_MS(500)
+#define TICKET_POLL			ZKL_MS(2)
 
 /* One direction of an open connection. */
 typedef struct Stream
@@ -287,6 +294,20 @@ start_tls(ZklConnection *connection)
 	return true;
 }
 
+/* Give the thread of tickets.h time for this server's ticket. Returns whether the library still waits. */
+static bool
+await_ticket(ZklConnection *connection)
+{
+	const char *host = connection->server->name;
+	ZklTime		until = zkl_now() + (zkl_tickets_get(host, NULL) ? NEW_KEYTAB_PATIENCE : TICKET_PATIENCE);
+
+	zkl_tickets_request(host);
+	while (zkl_tickets_pending(host) && zkl_now() < until)
+		if (!is_wanted_at(connection, zkl_now() + TICKET_POLL))
+			return false;
+	return true;
+}
+
 /*
  * A handshake renews the session and keeps its locks from other servers. So the password or the
  * ticket comes first, and without one the server gets no handshake.
@@ -308,9 +329,9 @@ log_in(ZklConnection *connection)
 
 	if (mechanism == NULL)
 		return zkl_login(&login);
-	connection->starting_since = zkl_now();
+	if (mechanism->obtain != NULL && !await_ticket(connection))
+		return false;
 	login.state = mechanism->start(connection->credentials_file, connection->server->name, login.token, login.failure);
-	connection->starting_since = 0;
 	if (login.state == NULL)
 		return false;
 	accepted = is_wanted_at(connection, 0) && zkl_login(&login);

@@ -3,8 +3,9 @@
  * connection.h
  *	  One connection of the client library, and the connection to a server that continues it.
  *
- * For a relay's thread. No wait has a timeout of its own: each ends when the library closes its
- * side, which session.c makes it do after a quarter of the session timeout without a response.
+ * For a relay's thread. Only the wait for a ticket has a timeout of its own. Each wait ends when the
+ * library closes its side, which session.c makes it do after a quarter of the session timeout without
+ * a response.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -41,12 +42,6 @@ typedef struct ZklConnection
 	const ZklTlsFiles *tls_files;	/* NULL = no TLS */
 	const ZklMechanism *mechanism;	/* NULL = no SASL */
 	const char *credentials_file;
-
-	/*
-	 * When the mechanism's start() was called; 0 = it is not running. Any
-	 * thread may reset it.
-	 */
-	_Atomic ZklTime starting_since;
 
 	const ZklRelayServer *server;
 	ZklEndpoint ends[2];		/* by ZklSide */

@@ -25,6 +25,9 @@ typedef struct ZklFailure
 	bool		closed;			/* the server closed the connection, and gave
 								 * no reason */
 	bool		superseded;		/* a later connection has succeeded */
+	bool		has_waited;		/* so the next attempt needs no pause */
+	bool		in_advance;		/* no connection has failed: a ticket could
+								 * not be obtained for a later one */
 	char		text[ZKL_FAILURE_SIZE]; /* "" = no failure; never has a secret */
 } ZklFailure;
 

@@ -14,7 +14,6 @@
 #include <netinet/in.h>
 #include <poll.h>
 #include <pthread.h>
-#include <stdatomic.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -24,6 +23,7 @@
 #include "common/thread.h"
 #include "zookeeper/relay/addresses.h"
 #include "zookeeper/relay/connection.h"
+#include "zookeeper/relay/tickets.h"
 
 /* After a wrong certificate or wrong credentials, that server is not tried for this long. */
 #define REFUSAL_PAUSE		ZKL_MS(1000)
@@ -33,9 +33,6 @@
  * wrong port would otherwise fill the server's log.
  */
 #define LASTING_FAILURE		ZKL_MS(10000)
-
-/* A KDC that takes longer is reported as silent. */
-#define KDC_PATIENCE		ZKL_MS(1000)
 
 #define LAST_BYTES_WAIT_MS	200
 
@@ -85,21 +82,37 @@ free_relay(ZklRelay *relay)
  * ------------------------------------------------------------------------
  */
 
-/* Returns the next server in turn that is not paused, or else the one whose pause ends first. */
+static bool
+uses_tickets(const ZklRelay *relay)
+{
+	return relay->connection.mechanism != NULL && relay->connection.mechanism->obtain != NULL;
+}
+
+/*
+ * Returns the next server in turn that is not paused, or else the one whose pause ends first. While
+ * any server has a ticket, those without one are left out.
+ */
 static Candidate *
 choose_server(ZklRelay *relay)
 {
 	ZklTime		now = zkl_now();
-	int			best;
+	int			best = -1;
+	bool		best_is_ready = false;
 
 	pthread_mutex_lock(&relay->mutex);
-	best = (relay->current + 1) % relay->ncandidates;
-	for (int step = 2; step <= relay->ncandidates && relay->candidates[best].paused_until > now; step++)
+	for (int step = 1; step <= relay->ncandidates; step++)
 	{
 		int			i = (relay->current + step) % relay->ncandidates;
+		const Candidate *candidate = &relay->candidates[i];
+		bool		ready = !uses_tickets(relay) || zkl_tickets_get(candidate->server.name, NULL);
 
-		if (relay->candidates[i].paused_until < relay->candidates[best].paused_until)
+		if (best < 0 || (ready != best_is_ready ? ready :
+						 relay->candidates[best].paused_until > now &&
+						 candidate->paused_until < relay->candidates[best].paused_until))
+		{
 			best = i;
+			best_is_ready = ready;
+		}
 	}
 	relay->current = best;
 	pthread_mutex_unlock(&relay->mutex);
@@ -114,6 +127,8 @@ serve(ZklRelay *relay, int fd)
 	ZklConnection *connection = &relay->connection;
 	const ZklFailure *failure = &connection->failure;
 
+	if (uses_tickets(relay))
+		zkl_tickets_hurry();
 	zkl_connection_begin(connection, fd, &candidate->server);
 	if (zkl_connection_open(connection, candidate->paused_until))
 	{
@@ -125,7 +140,7 @@ serve(ZklRelay *relay, int fd)
 		zkl_connection_forward(connection);
 		relay->failing_since = zkl_now();
 	}
-	if (failure->text[0] != '\0' &&
+	if (failure->text[0] != '\0' && !failure->has_waited &&
 		(failure->cause != ZKL_TROUBLE_CONNECTION || zkl_now() - relay->failing_since >= LASTING_FAILURE))
 		candidate->paused_until = zkl_now() + REFUSAL_PAUSE;
 
@@ -246,6 +261,16 @@ open_port(ZklRelay *relay)
 	return true;
 }
 
+static bool
+order_tickets(const ZklRelay *relay, const ZklRelayTarget *target)
+{
+	for (int i = 0; i < relay->ncandidates && uses_tickets(relay); i++)
+		if (!zkl_tickets_add(relay->connection.mechanism, target->credentials_file, target->krb_service_name,
+							 relay->candidates[i].server.name))
+			return false;
+	return true;
+}
+
 const char *
 zkl_relay_missing(const ZklRelayTarget *target)
 {
@@ -275,7 +300,7 @@ zkl_relay_start(const ZklRelayTarget *target, bool (*is_own) (int fd))
 
 	/* Not all PostgreSQL servers begin with the same node. */
 	relay->current = (int) (zkl_now() % relay->ncandidates);
-	error = !open_port(relay) ? errno : !zkl_thread_start(relay_main, relay, NULL) ? EAGAIN : 0;
+	error = !open_port(relay) ? errno : !order_tickets(relay, target) || !zkl_thread_start(relay_main, relay, NULL) ? EAGAIN : 0;
 	if (error == 0)
 		return relay;
 	free_relay(relay);
@@ -306,16 +331,6 @@ zkl_relay_server(ZklRelay *relay, char *buf, size_t size)
 	snprintf(buf, size, strchr(server->address, ':') != NULL ? "[%s]:%s" : "%s:%s", server->address, server->port);
 }
 
-/* Returns true once for each long wait for the KDC. Kerberos itself gives up only after many seconds. */
-static bool
-kdc_is_silent(ZklConnection *connection)
-{
-	ZklTime		since = connection->starting_since;
-
-	return since != 0 && connection->mechanism == &zkl_gssapi && zkl_now() - since >= KDC_PATIENCE &&
-		atomic_compare_exchange_strong(&connection->starting_since, &since, 0);
-}
-
 bool
 zkl_relay_next_failure(ZklRelay *relay, ZklFailure *failure)
 {
@@ -332,9 +347,7 @@ zkl_relay_next_failure(ZklRelay *relay, ZklFailure *failure)
 		unreported->text[0] = '\0';
 	}
 	pthread_mutex_unlock(&relay->mutex);
-	if (failure->text[0] == '\0' && kdc_is_silent(&relay->connection))
-		zkl_fail(failure, ZKL_TROUBLE_LOGIN, "Kerberos could not get a ticket: no answer from the KDC");
-	return failure->text[0] != '\0';
+	return failure->text[0] != '\0' || (uses_tickets(relay) && zkl_tickets_next_failure(failure));
 }
 
 void

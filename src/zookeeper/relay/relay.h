@@ -11,6 +11,7 @@
  *	addresses.c		the library's list of addresses, also without a relay
  *	connection.c	one connection: TCP, TLS, and forwarding
  *	login.c			the session handshake and the SASL exchange
+ *	tickets.c		Kerberos tickets, which a second thread gets in advance
  *	digest.c, kerberos.c		the mechanisms
  *	no_openssl.c, no_kerberos.c	their replacements in a build without those libraries
  *
@@ -35,13 +36,14 @@
 
 typedef struct ZklRelay ZklRelay;
 
-/* The files' names must live as long as the process, because a thread can outlive its relay. */
+/* The settings' strings must live as long as the process, because a thread can outlive its relay. */
 typedef struct ZklRelayTarget
 {
 	const char *servers;		/* as in ZklResolved.named; not empty */
 	const ZklTlsFiles *tls_files;	/* NULL = no TLS */
 	ZklSasl		sasl;
 	const char *credentials_file;
+	const char *krb_service_name;
 } ZklRelayTarget;
 
 /* Returns why this build cannot serve the target, or NULL. */
