@@ -361,3 +361,9 @@ zkl_tls_fault(const ZklTls *tls)
 {
 	return tls->fault;
 }
+
+const char *
+zkl_tls_flaw(const ZklTls *tls)
+{
+	return tls->accepted ? "" : tls->files.report.flaw;
+}

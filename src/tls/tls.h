@@ -118,4 +118,7 @@ extern ZklTlsResult zkl_tls_write(ZklTls *tls, const void *bytes, size_t len,
 extern const char *zkl_tls_error(const ZklTls *tls);
 extern ZklTlsFault zkl_tls_fault(const ZklTls *tls);
 
+/* Returns the flaw of the client certificate, as long as the server has not accepted it; otherwise "". */
+extern const char *zkl_tls_flaw(const ZklTls *tls);
+
 #endif							/* ZKL_TLS_H */

@@ -123,6 +123,10 @@ fail_by(ZklConnection *connection, ZklSide side, ZklTlsResult result)
 	if (result == ZKL_TLS_BROKEN && zkl_tls_fault(tls) != ZKL_TLS_FAULT_CLOSED)
 		return zkl_fail(failure, zkl_tls_fault(tls) == ZKL_TLS_FAULT_CERTIFICATE ? ZKL_TROUBLE_CERTIFICATE : ZKL_TROUBLE_CONNECTION,
 						"%s: %s", label, zkl_tls_error(tls));
+
+	/* ZooKeeper refuses a client certificate without an alert. */
+	if (tls != NULL && zkl_tls_flaw(tls)[0] != '\0')
+		return zkl_fail(failure, ZKL_TROUBLE_CONNECTION, "%s closes the connection, probably because %s", label, zkl_tls_flaw(tls));
 	failure->closed |= failure->text[0] == '\0';
 	return zkl_fail(failure, ZKL_TROUBLE_CONNECTION, "%s closes the connection; its log says why", label);
 }

@@ -91,3 +91,9 @@ zkl_tls_fault(const ZklTls *tls)
 	(void) tls;
 	abort();
 }
+
+const char *
+zkl_tls_flaw(const ZklTls *tls)
+{
+	return zkl_tls_error(tls);
+}
