@@ -171,6 +171,16 @@ zkl_credentials_read(const char *path, char line[ZKL_CREDENTIALS_SIZE])
 	return wrong;
 }
 
+const char *
+zkl_credentials_check(const char *path, bool keytab)
+{
+	char		line[ZKL_CREDENTIALS_SIZE];
+	const char *wrong = path[0] == '\0' ? NULL : keytab ? zkl_keytab_check(path, NULL) : zkl_credentials_read(path, line);
+
+	explicit_bzero(line, sizeof(line));
+	return wrong;
+}
+
 bool
 zkl_credentials_have_blank(const char *path)
 {

@@ -52,6 +52,9 @@ extern const char *zkl_credentials_read(const char *path, char line[ZKL_CREDENTI
  */
 extern const char *zkl_keytab_check(const char *path, uint64_t *hash);
 
+/* Check zklock.credentials_file as a keytab or as user:password. Returns NULL if it is usable or not set. */
+extern const char *zkl_credentials_check(const char *path, bool keytab);
+
 /*
  * Does the user name or the password begin or end with a blank? Such a blank is part of the
  * credentials: existing passwords and ACLs may depend on it.

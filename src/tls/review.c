@@ -11,6 +11,8 @@
 
 #include <stdlib.h>
 
+#include "common/readfile.h"
+
 #define HOUR	((time_t) 3600)
 #define DAY		(24 * HOUR)
 
@@ -34,6 +36,8 @@ void
 zkl_tls_review_configure(ZklTlsReview *review, const ZklTarget *target, bool tls)
 {
 	review->tls = tls;
+	review->credentials_file = target->credentials_file;
+	review->is_keytab = target->sasl == ZKL_SASL_GSSAPI;
 	set_name(review, &review->files.ca, target->ssl_ca_file);
 	set_name(review, &review->files.cert, target->ssl_cert_file);
 	set_name(review, &review->files.key, target->ssl_key_file);
@@ -122,6 +126,7 @@ zkl_tls_review(ZklTlsReview *review, bool has_connected, bool is_connected)
 	if (!unusable)
 		warn_of_expiry(review, &report);
 
+	refused = refused || (has_connected && zkl_credentials_check(review->credentials_file, review->is_keytab) != NULL);
 	review->next_check = zkl_now() + (unusable || refused ? URGENT_PERIOD : flawed ? FLAW_PERIOD : CALM_PERIOD);
 	review->expires_at = fault[0] == '\0' ? report.not_after : 0;
 	return !refused;
@@ -130,6 +135,5 @@ zkl_tls_review(ZklTlsReview *review, bool has_connected, bool is_connected)
 bool
 zkl_tls_review_is_due(const ZklTlsReview *review)
 {
-	return review->tls &&
-		(zkl_tls_fell_back() || zkl_now() >= review->next_check || (review->expires_at != 0 && time(NULL) >= review->expires_at));
+	return zkl_tls_fell_back() || zkl_now() >= review->next_check || (review->expires_at != 0 && time(NULL) >= review->expires_at);
 }

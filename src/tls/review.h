@@ -4,7 +4,8 @@
  *	  Whether the configured TLS settings may replace the working ones, and reports about their files.
  *
  * An open connection does not need the files. Without a review, a mistake or an expiry would show only
- * when that connection fails, and would then cost all locks.
+ * when that connection fails, and would then cost all locks. A change of the settings needs a new login,
+ * so the credentials file must be usable too; worker/diagnose.c reports on that file.
  *
  * For the worker's main thread, with either coordinator.
  *
@@ -28,6 +29,8 @@ typedef struct ZklTlsReview
 
 	bool		tls;			/* the configured zklock.hosts selects it */
 	ZklTlsFiles files;			/* the configured ones; copies, if "tls" */
+	const char *credentials_file;
+	bool		is_keytab;
 	ZklTime		next_check;
 	time_t		expires_at;		/* a check is due then; 0 = none */
 	ZklTime		next_warning;

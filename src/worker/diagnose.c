@@ -63,19 +63,16 @@ drop_finding(void)
 static void
 check_credentials(ZklTime now, bool log)
 {
-	char		line[ZKL_CREDENTIALS_SIZE];
 	char		text[ZKL_TROUBLE_SIZE] = "";
-	const char *wrong = zkl_credentials_file[0] == '\0' ? NULL :
-		zkl_sasl == ZKL_SASL_GSSAPI ? zkl_keytab_check(zkl_credentials_file, NULL) :
-		zkl_credentials_read(zkl_credentials_file, line);
+	const char *wrong = zkl_credentials_check(zkl_credentials_file, zkl_sasl == ZKL_SASL_GSSAPI);
 
-	explicit_bzero(line, sizeof(line));
 	if (wrong != NULL)
 		snprintf(text, sizeof(text), "zklock.credentials_file %s", wrong);
 	if (wrong != NULL && log)
 		ereport(LOG,
 				(errmsg("zklock: %s", text),
-				 errdetail("New connections to %s fail until this is corrected.", zkl_coordinator_name())));
+				 errdetail("New connections to %s fail until this is corrected. A worker that has connected keeps its previous hosts and TLS settings until then.",
+						   zkl_coordinator_name())));
 	zkl_trouble_write(ZKL_TROUBLE_CREDENTIALS_FILE, text);
 	next_credentials_check = wrong != NULL ? now + CREDENTIALS_PERIOD : 0;
 }

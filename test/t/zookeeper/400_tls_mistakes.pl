@@ -63,6 +63,16 @@ is(session_field($node, 'worker_pid, connects'), $before, 'and keeps the connect
 reconnects($node, sub { symlink $security->authority, $node->data_dir . '/later.crt' or die $! }, 'the file appears');
 connects($node, 'the file appears');
 
+# Other hosts need a new login.
+$before = session_field($node, 'worker_pid, connects');
+chmod 0644, $security->path('credentials');
+reload_with($node, hosts("zookeepers://zk1.test:$secure"), same_worker => 1);
+says($node, qr/credentials_file is accessible by others/, 'other hosts and unusable credentials');
+my $heartbeats = session_field($node, 'heartbeats');
+eventually(sub { session_field($node, 'heartbeats') > $heartbeats }) or die 'there are no heartbeats';
+is(session_field($node, 'worker_pid, connects'), $before, 'the connection stays');
+reconnects($node, sub { chmod 0600, $security->path('credentials') }, 'the credentials are corrected');
+
 reconnects($node, sub { reload_with($node, hosts("zookeepers://other.test:$secure,zk1.test:$secure")) }, 'two names with one address');
 reconnects($node, sub { reload_with($node, hosts("ZooKeepers://zk1.test.:$secure/")) }, 'an absolute name');
 reconnects($node, sub { reload_with($node, hosts("zk1.test:$plain")) }, 'from TLS to the plain port');
@@ -77,6 +87,15 @@ restart_with($node, "zklock.credentials_file = ''");
 refuses($node, qr/requires zklock\.credentials_file/, 'no credentials file');
 restart_with($node, "zklock.sasl = off\n" . hosts("zk1.test:$secure"));
 refuses($node, qr/zookeepers:/, 'neither TLS nor SASL to the secure port');
+
+# Java refuses such a name as SNI.
+$zk->kill_node(1);
+$security->secret('zk1.test.pem', slurp_file($security->certificate('zk_1.test') . '.pem'));
+$zk->start_node(1);
+restart_with($node, hosts("zookeepers://other_1.test:$secure"));
+refuses($node, qr/hostname mismatch/, 'a wrong name with an underscore');
+reload_with($node, hosts("zookeepers://zk_1.test:$secure"));
+connects($node, 'a name with an underscore');
 
 my ($key) = slurp_file($security->certificate('zklock') . '.key') =~ /^([^-].{30})/m;
 keeps_secrets($node, ZkSecurity::PASSWORD, 'wrong-password', values %users, $key);
