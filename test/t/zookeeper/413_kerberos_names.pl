@@ -4,6 +4,7 @@
 use strict;
 use warnings;
 
+use PostgreSQL::Test::Utils;
 use Test::More;
 use ZkSecureTest;
 use ZkSecurity;
@@ -51,9 +52,10 @@ connects($node, 'a service name');
 restart_with($node, service('zk-prod/zk1.test') . "zklock.hosts = 'other.test:$port'");
 connects($node, 'a whole principal');
 
-local $ENV{KRB5_CONFIG} = $security->krb5_conf('mapped', sub { $_ .= "[domain_realm]\n.test = ELSEWHERE.TEST\n" });
+my ($mapping) = slurp_file('doc/zookeeper.md') =~ /^```ini realm-server\n(.*?)^```$/ms or die 'the manual has no [domain_realm]';
+local $ENV{KRB5_CONFIG} = $security->krb5_conf('mapped', sub { $_ .= $mapping =~ s/\.example/.test/r });
 restart_with($node, service('zk-prod'));
-refuses($node, qr/zk-prod\/zk1\.test\@ELSEWHERE\.TEST/, '[domain_realm] chooses the realm');
+refuses($node, qr/zk-prod\/zk1\.test\@EXAMPLE\.COM/, '[domain_realm] chooses the realm');
 restart_with($node, service('zk-prod/zk1.test@' . ZkSecurity::REALM));
 connects($node, 'a principal with its realm');
 
