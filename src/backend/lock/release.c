@@ -39,6 +39,9 @@ zkl_is_ours_to_release(const ZklHold *hold)
 static char *
 describe_loss(const ZklHold *hold)
 {
+	if (pg_atomic_read_u32(&zkl_shared->entries[hold->entryno].flags) & ZKL_FLAG_LAPSED)
+		return psprintf("The lease ran out and its node is gone, probably because the %s session expired.",
+						zkl_coordinator_name());
 	if (hold->loss == ZKL_LOSS_EXPIRED)
 		return psprintf("The %s session ended.", zkl_coordinator_name());
 	if (hold->loss == ZKL_LOSS_VANISHED)
