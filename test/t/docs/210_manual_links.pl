@@ -45,7 +45,7 @@ ok(scalar(grep { m{/doc/\w+/[^/]+$} } @pages), 'pages in subdirectories are chec
 foreach my $page (sort @pages)
 {
 	my @missing;
-	foreach my $link (slurp_file($page) =~ /\]\(([^)\s]*)\)/g)
+	foreach my $link (prose($page) =~ /\]\(([^)\s]*)\)/g)
 	{
 		next if $link =~ /^https?:/;
 		my ($file, $anchor) = $link =~ /^([^#]*)(?:#(.*))?$/;
