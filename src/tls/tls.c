@@ -27,6 +27,14 @@
 
 #include "tls/files.h"
 
+/* OpenSSL 1.1.1 has a library code for system errors, and reports an early end of the stream without an error. */
+#ifndef ERR_SYSTEM_ERROR
+#define ERR_SYSTEM_ERROR(code)				(ERR_GET_LIB(code) == ERR_LIB_SYS)
+#endif
+#ifndef SSL_R_UNEXPECTED_EOF_WHILE_READING
+#define SSL_R_UNEXPECTED_EOF_WHILE_READING	(-1)
+#endif
+
 #define LABEL_MAX			63
 #define LABEL_CHARACTERS	"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-"
 
