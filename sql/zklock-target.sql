@@ -119,7 +119,22 @@ BEGIN
 		AND (NOT pg_has_role(me, item.oid, 'MEMBER') OR (SELECT rolsuper FROM pg_roles WHERE oid = me)) THEN
 		RAISE insufficient_privilege USING MESSAGE = format('schema %s belongs to role "%s"', place, item.rolname),
 			DETAIL = 'That role could replace the objects, and run code with the privileges of the current role.',
-			HINT = 'Run the file as that role, or put a schema of your own first in search_path.';
+			HINT = CASE WHEN is_update THEN 'The marks are in that schema. To give them to its owner, use REASSIGN OWNED, and run the file as that role.'
+				ELSE 'Run the file as that role, or put a schema of your own first in search_path.' END;
+	END IF;
+
+	-- New tables beside moved or renamed ones would accept stale tokens and finished ticks.
+	SELECT c.oid::regclass AS identity, c.relnamespace::regnamespace AS schema, c.relnamespace = place::regnamespace::oid AS is_here INTO item
+	FROM pg_class c
+	WHERE c.relowner = me AND c.relkind = 'r' AND obj_description(c.oid, 'pg_class') LIKE 'zklock-target %'
+		AND CASE WHEN c.relnamespace = place::regnamespace::oid THEN c.relname <> ALL (relations)
+			ELSE to_regclass(place || '.zk_fence') IS NULL OR to_regclass(place || '.zk_fence_writer') IS NULL END
+	ORDER BY c.oid LIMIT 1;
+	IF FOUND THEN
+		RAISE duplicate_object USING MESSAGE = format('table %s belongs to an earlier installation of this file', item.identity),
+			DETAIL = format('A new table in schema %s would not have the marks.', place),
+			HINT = CASE WHEN item.is_here THEN 'Rename the table back.'
+				ELSE format('Put schema %s into search_path. If only this table was moved there, move it back.', item.schema) END;
 	END IF;
 
 	FOR item IN EXECUTE members USING place, relations, functions LOOP
@@ -130,7 +145,7 @@ BEGIN
 		ELSIF item.owner <> me THEN
 			RAISE duplicate_object USING
 				MESSAGE = format('%s %s belongs to role "%s"', item.kind, item.identity, pg_get_userbyid(item.owner)),
-				HINT = 'If that role has installed this file, run it as that role. Otherwise drop the object, or use another schema.';
+				HINT = 'If that role has installed this file, keep the object and its marks: run the file as that role, use REASSIGN OWNED, or restore the dump as the current role. Otherwise use another schema.';
 		END IF;
 	END LOOP;
 
@@ -639,10 +654,17 @@ END $$;
 		RAISE NOTICE 'revoked excess privileges from: %', names;
 	END IF;
 	EXECUTE format($$SELECT string_agg(DISTINCT role, ', ') FILTER (WHERE kept AND what <> 'SELECT') AS intended,
-			string_agg(DISTINCT role, ', ') FILTER (WHERE NOT kept) AS others
-		FROM (WITH member AS (%s), %s) p$$, members, privileges)
+			string_agg(DISTINCT role, ', ') FILTER (WHERE NOT kept) AS others,
+			string_agg(DISTINCT role, ', ') FILTER (WHERE kept AND what <> 'SELECT' AND parts < 6) AS incomplete
+		FROM (SELECT *, count(*) FILTER (WHERE kept AND what <> 'INSERT (token)') OVER (PARTITION BY role) AS parts
+			FROM (WITH member AS (%s), %s) p) p$$, members, privileges)
 	INTO item USING place, relations, functions;
 	RAISE NOTICE 'roles with the level "fence": %', coalesce(item.intended, 'none');
+	-- The whole level is four functions and two privileges on the view.
+	IF item.incomplete IS NOT NULL THEN
+		RAISE WARNING 'roles with only a part of that level: %', item.incomplete
+			USING HINT = 'Unless you intend that, call zk_grant for them.';
+	END IF;
 	IF item.others IS NOT NULL THEN
 		RAISE WARNING 'could not revoke privileges on columns from: %', item.others
 			USING DETAIL = 'A role with the grant option has granted them. They do not allow changing a mark.';

@@ -14,7 +14,7 @@ BEGIN
 	PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
 	PERFORM set_config('lock_timeout', '10s', true);
 	IF (obj_description(marks, 'pg_class') LIKE 'zklock-target %') IS NOT TRUE THEN
-		RAISE 'table % does not belong to zklock-target.sql', marks USING HINT = 'After a restore, run that file first.';
+		RAISE 'table % does not belong to zklock-target.sql', marks USING HINT = 'If it belongs to the extension, the move is complete. After a restore, run that file first.';
 	END IF;
 	EXECUTE format('LOCK TABLE %1$s; CREATE TEMP TABLE saved_marks ON COMMIT DROP AS
 		SELECT resource, token, advanced_at, presented_by, username, client, lower_xid, tick FROM %1$s', marks);

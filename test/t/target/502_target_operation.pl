@@ -91,6 +91,15 @@ is(as('owner', q{DROP SCHEMA owner; SELECT zk_fence_once_last('job') = '2020-01-
 check_target('updated', $node, $db);
 like(run_file($node, $db, 'owner', q{BEGIN; COMMENT ON TABLE zk_fence IS 'zklock-target 10.0'}), qr/55000: version 10\.0 .* is installed/, 'an older file is refused');
 like(run_file($node, $db, 'owner', 'BEGIN; ALTER TABLE zk_fence DROP tick CASCADE'), qr/55000: .* does not have the definition/, 'so is a changed table');
+like(run_file($node, $db, 'owner', 'BEGIN; CREATE SCHEMA other; SET search_path = other'), qr/42710: .*earlier installation.*HINT: +Put schema public/s,
+	'no second installation hides the first');
+like(run_file($node, $db, 'owner', "BEGIN; ALTER TABLE $_ RENAME TO old"), qr/42710: table public\.old .*HINT: +Rename/s, "a renamed $_ is not replaced")
+  foreach qw(zk_fence zk_fence_writer);
+like(run_file($node, $db, 'owner', 'BEGIN; CREATE SCHEMA other; ALTER TABLE zk_fence SET SCHEMA other'), qr/42710: table other\.zk_fence /, 'nor is a moved one');
+like(run_file($node, $db, undef, 'BEGIN; ALTER SCHEMA public OWNER TO visitor; GRANT ALL ON SCHEMA public TO owner; SET ROLE owner'), qr/42501: .*REASSIGN OWNED/s,
+	'after a change of owner, the hint keeps the marks');
+like(run_file($node, $db, 'owner', 'BEGIN; DROP VIEW zk_fence_remote'), qr/WARNING: .*only a part of that level: billing$/m, 'a run reports an incomplete level');
+unlike(install_target($node, $db), qr/WARNING/, 'and not a complete one');
 install_target($node, $db, 'DROP TRIGGER again ON zk_fence_remote; ALTER TABLE zk_fence DISABLE TRIGGER protect');
 is(as('owner', q{SELECT count(*) FROM pg_trigger WHERE tgrelid::regclass::text ~ '^zk_' AND tgenabled = 'O'}), 4, 'a run repairs the triggers');
 
@@ -163,12 +172,10 @@ like(run_file($full, 'accounts', 'owner'), qr/42710: .* belongs to the extension
 is(shell($full, undef, 'pg_dump --format=custom --file=accounts.dump accounts'), '', 'a dump with the extension');
 sql($node, 'DROP DATABASE accounts');
 $db = create_database($node, 'accounts');
-install_target($node, $db);
 {
 	local $ENV{ZKLOCK_TARGET_PREFIX} = '';
-	note shell($node, 'owner', $block{'from-extension'});
+	like(shell($node, 'owner', $block{'from-extension'}), qr/level "fence": billing\n.*^ job /ms, 'the move from the extension keeps the level, and shows the marks');
 }
-like(install_target($node, $db), qr/level "fence": billing$/m, 'the move from the extension keeps the level');
 check_target('moved from the extension', $node, $db);
 
 # A subscription sets all columns, so its UPDATE passes with the token that the row has.
