@@ -62,7 +62,10 @@ hosts_read(Hosts *hosts, PGconn * pg)
 			hosts->count = count_items(list);
 	}
 
-	/* libpq has refused lists of different lengths. Shorter ones must not pass. */
+	/*
+	 * libpq has refused lists of different lengths. Shorter ones must not
+	 * pass.
+	 */
 	for (int i = 0; i < HOST_LISTS; i++)
 		if (hosts->lists[i][0] != '\0' && count_items(hosts->lists[i]) < hosts->count &&
 			(i != LIST_PORT || count_items(hosts->lists[i]) > 1))

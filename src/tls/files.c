@@ -36,7 +36,7 @@ typedef struct Load
 /* The certificates of a PEM file. */
 typedef struct Bundle
 {
-	STACK_OF(X509) *certificates;
+	STACK_OF	(X509) *certificates;
 	int			damaged;		/* entries that were skipped */
 	int			damaged_line;	/* where the first of those begins */
 	bool		first_is_damaged;

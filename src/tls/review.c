@@ -107,7 +107,10 @@ zkl_tls_review(ZklTlsReview *review, bool has_connected, bool is_connected)
 	unusable = report.error[0] != '\0';
 	flawed = !unusable && report.flaw[0] != '\0';
 
-	/* If the previous certificate has expired too, only an open connection is worth keeping. */
+	/*
+	 * If the previous certificate has expired too, only an open connection is
+	 * worth keeping.
+	 */
 	refused = has_connected &&
 		(unusable || (flawed && !report.flaws_are_accepted && (is_connected || !report.previous_has_expired)));
 

@@ -73,7 +73,7 @@ has_expired(const ZklTlsReport *report)
 static void
 note_accepted(ZklTls *tls)
 {
-	STACK_OF(X509) *chain = SSL_get0_verified_chain(tls->ssl);
+	STACK_OF	(X509) *chain = SSL_get0_verified_chain(tls->ssl);
 
 	tls->accepted = true;
 	pthread_mutex_lock(&working_mutex);

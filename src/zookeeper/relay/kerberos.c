@@ -257,7 +257,10 @@ literal_principal(krb5_context context, const char *service, const char *host, k
 	if (code != 0)
 		return code;
 
-	/* A KDC refers both types to other realms, but Kerberos never looks up a name of the first. */
+	/*
+	 * A KDC refers both types to other realms, but Kerberos never looks up a
+	 * name of the first.
+	 */
 	(*principal)->type = whole ? KRB5_NT_SRV_INST : KRB5_NT_SRV_HST;
 	if ((*principal)->realm.length != 0 || (*principal)->length < 2)
 		return 0;
