@@ -495,6 +495,9 @@ extern void zkl_etcd_lease_forget(ZklEtcdLease *lease, int key);
 											 * when that one's key goes: no
 											 * look at the queue (watches.c) */
 #define ZKL_ETCD_BREAK_SYNC			0x400	/* a term is never in doubt */
+#define ZKL_ETCD_BREAK_ONLY			0x800	/* a handover counts with several
+											 * keys ahead */
+#define ZKL_ETCD_BREAK_PUT			0x1000	/* a handover needs no put */
 extern unsigned int zkl_etcd_lease_break;
 #define ZKL_ETCD_BROKEN(part)	((zkl_etcd_lease_break & ZKL_ETCD_BREAK_##part) != 0)
 #else

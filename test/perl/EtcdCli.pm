@@ -161,6 +161,10 @@ For the first list. Revision 0: it is not there.
 
 =item EtcdCli::put_op($key, $value, $lease), EtcdCli::delete_op($key), EtcdCli::get_op($key)
 
+=item EtcdCli::touch_op($key)
+
+A put that changes neither the value nor the lease.
+
 =cut
 
 sub txn
@@ -180,6 +184,7 @@ sub created { return _compare('CREATE', 'create_revision', @_); }
 sub modified { return _compare('MOD', 'mod_revision', @_); }
 sub on_lease { return _compare('LEASE', 'lease', @_); }
 sub put_op { my ($key, $value, $lease) = @_; return { request_put => { key => b64($key), value => b64($value), lease => $lease // '0' } }; }
+sub touch_op { my ($key) = @_; return { request_put => { key => b64($key), ignore_value => \1, ignore_lease => \1 } }; }
 sub delete_op { my ($key) = @_; return { request_delete_range => { key => b64($key) } }; }
 sub get_op { my ($key) = @_; return { request_range => { key => b64($key) } }; }
 

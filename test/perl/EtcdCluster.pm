@@ -18,7 +18,9 @@ use warnings;
 
 use Carp;
 use File::Path qw(make_path remove_tree);
+use HTTP::Tiny ();
 use POSIX ();
+use Time::HiRes ();
 use ZkProcess;
 
 use parent qw(ZkCluster EtcdCli);
@@ -256,6 +258,11 @@ does not know it. Needs strace; cannot_freeze_disk() is why not, or undef.
 The methods here go on as root. The user may read and write what begins with $prefix, or
 nothing when there is none.
 
+=item $etcd->metric($node, $start), $etcd->wait_for_watches($node, $count)
+
+metric returns the value of the first metric whose line starts so, or 0. wait_for_watches waits until
+the member has that many watches, and has sent them all past events.
+
 =item $etcd->save($file), $etcd->restore($file, @flags)
 
 A snapshot of the cluster, and a cluster made from it: all members are killed, and start with those
@@ -278,6 +285,24 @@ sub compact
 {
 	my ($self, $revision) = @_;
 	$self->v3_ok('kv/compaction', { revision => $revision // $self->revision, physical => JSON::PP::true });
+	return;
+}
+
+sub metric
+{
+	my ($self, $node, $start) = @_;
+	return HTTP::Tiny->new->get($self->url($node) . '/metrics')->{content} =~ /^\Q$start\E\S* (\S+)$/m ? $1 : 0;
+}
+
+sub wait_for_watches
+{
+	my ($self, $node, $count) = @_;
+	my $watches = sub { return $self->metric($node, "etcd_debugging_mvcc_$_[0]_total") };
+	poll(sub { $watches->('watcher') == $count }) or croak "node $node has " . $watches->('watcher') . " watches instead of $count";
+	return if $count == 0;
+	# etcd serves past events every 100 ms. Its count of the watches that lag can stay too high after a disconnection.
+	poll(sub { $watches->('slow_watcher') == 0 }, 2);
+	Time::HiRes::sleep(0.3);
 	return;
 }
 

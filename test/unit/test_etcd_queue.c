@@ -87,6 +87,48 @@ test_waiting(void)
 	send_it(ZKL_ETCD_WANT_CREATE, "a key that vanished in the queue is made anew, whatever is under way");
 }
 
+/* Queue a request behind these keys, by a look at revision 8. */
+static void
+wait_behind(ZklMode mode, const ZklEtcdContender *others, int n)
+{
+	begin(mode, 1, false);
+	zkl_etcd_queue_sent(&q, ZKL_ETCD_WANT_CREATE);
+	zkl_etcd_queue_created(&q, 7, false);
+	zkl_etcd_queue_sent(&q, ZKL_ETCD_WANT_LOOK);
+	zkl_etcd_queue_looked(&q, 8, 7, others, n);
+}
+
+static void
+test_handover(void)
+{
+	const ZklEtcdContender both[] = {writer, reader};
+	uint32_t	turn;
+
+	wait_behind(ZKL_MODE_EXCLUSIVE, &writer, 1);
+	CHECK(!zkl_etcd_queue_handed_over(&q, 9), "no handover after a truncated look");
+	zkl_etcd_queue_saw_all(&q);
+	CHECK(!zkl_etcd_queue_handed_over(&q, 8), "none by an old deletion of the predecessor's name");
+	zkl_etcd_queue_stir(&q);
+	send_it(ZKL_ETCD_WANT_LOOK, "the deletion's own event causes a look");
+	turn = q.turn;
+	CHECK(zkl_etcd_queue_handed_over(&q, 9) && zkl_etcd_queue_settle(&q, true), "a handover grants without that look");
+	CHECK(q.turn != turn, "its answer is ignored");
+	CHECK(!zkl_etcd_queue_handed_over(&q, 9), "a repeated handover changes nothing");
+
+	wait_behind(ZKL_MODE_EXCLUSIVE, both, 2);
+	zkl_etcd_queue_saw_all(&q);
+	CHECK(!zkl_etcd_queue_handed_over(&q, 9), "no handover with two keys ahead");
+
+	wait_behind(ZKL_MODE_PERMIT, &writer, 1);
+	zkl_etcd_queue_saw_all(&q);
+	CHECK(!zkl_etcd_queue_handed_over(&q, 9), "none to a permit");
+
+	wait_behind(ZKL_MODE_EXCLUSIVE, &writer, 1);
+	zkl_etcd_queue_saw_all(&q);
+	zkl_etcd_queue_vanished(&q);
+	CHECK(!zkl_etcd_queue_handed_over(&q, 9), "none after the request's key has gone");
+}
+
 static void
 test_unknown(void)
 {
@@ -976,6 +1018,7 @@ main(void)
 
 	test_alone();
 	test_waiting();
+	test_handover();
 	test_unknown();
 	test_nospace();
 	test_orphans();

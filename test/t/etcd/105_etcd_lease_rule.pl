@@ -304,7 +304,42 @@ $events{LOOK} = sub {
 	$node->stop('immediate');
 };
 
-# The same, where the one before it is of its own server. It has the lock without a look; what
+# The same, where the holder is another zklock server, which hands the lock over. The waiter sees that
+# deletion on the watch of its own key, but no put.
+$events{PUT} = sub {
+	my ($member) = $etcd->followers;
+	my $node = server_at($member);
+	my $other = zk_server('h' . $number, $etcd, hosts => $etcd->direct_hosts($etcd->all));
+	my ($holder, $waiter) = map { ZkTest::Session->new($_) } $other, $node;
+	$holder->query(q{SELECT zk_lock_acquire('handed over')}) =~ /^\d+$/ or die 'no lock';
+	$waiter->send(q{SELECT zk_lock_acquire('handed over', timeout => '10 min')});
+	my $behind = lose_unheard($member, 'handed over');
+	is($holder->query(q{SELECT zk_lock_release('handed over')}), 't', 'a zklock server releases');
+	poll_until(sub { $waiter->answered || (queue($etcd, 'handed over'))[0] eq $behind->{path} =~ s{^.*/}{}r && contenders($etcd, 'handed over') == 2 })
+	  // die 'nothing happens';
+	ok(!$waiter->answered, 'the waiter without a key does not take the lock');
+	ok($behind->release, 'the holder behind it releases');
+	like($waiter->wait // '', qr/^\d+$/, 'then the waiter gets the lock');
+	$_->stop('immediate') foreach $node, $other;
+};
+
+# A waiter in the middle of the queue is deleted, in a transaction that looks like a handover.
+$events{ONLY} = sub {
+	my ($member) = $etcd->followers;
+	my $node = server_at($member);
+	my $waiter = ZkTest::Session->new($node);
+	my ($holder, $middle) = map { hold_lock($etcd, 'second') } 1, 2;
+	$waiter->send(q{SELECT zk_lock_acquire('second', timeout => '10 min')});
+	poll_until(sub { contenders($etcd, 'second') == 3 }) // die 'no waiter';
+	$etcd->wait_for_watches($member, 2);
+	$etcd->txn([], [ EtcdCli::delete_op($middle->{path}), EtcdCli::touch_op(lock_directory('second') . '/' . (queue($etcd, 'second'))[2]) ]);
+	is($waiter->wait(2), undef, 'a handover from the middle of the queue grants nothing');
+	ok($holder->release, 'the holder releases');
+	like($waiter->wait // '', qr/^\d+$/, 'then the waiter gets the lock');
+	$node->stop('immediate');
+};
+
+# The same as LOOK, where the one before it is of its own server. It has the lock without a look; what
 # deletes the other one's key looks, and takes the lock from it. The next heartbeat would, too.
 $events{HEIR} = sub {
 	my ($member) = $etcd->followers;
