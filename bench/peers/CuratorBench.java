@@ -3,7 +3,7 @@
  *
  * Runs one measurement for each line of standard input, so that the JVM stays warm:
  *
- *		HOSTS own|one|handover|hundred THREADS SECONDS WARM_UP
+ *		HOSTS own|one|handover|short|hundred THREADS SECONDS WARM_UP
  *
  * One client, as in one application; each thread has a mutex object of its own, on a path
  * of its own or all on one, and does one cycle after the other. What ends within the time
@@ -36,8 +36,9 @@ import org.apache.curator.retry.RetryForever;
 
 public class CuratorBench
 {
-	/* See SETTLE in bench/sections/network.pl. */
+	/* See SETTLE and SHORT in bench/sections/network.pl. */
 	private static final long SETTLE_MS = 150;
+	private static final long SHORT_MS = 20;
 
 	public static void main(String[] none) throws Exception
 	{
@@ -73,7 +74,9 @@ public class CuratorBench
 		try (CuratorFramework client = connect(args[0]))
 		{
 			if (args[1].equals("handover"))
-				all = handovers(client, args[0], seconds);
+				all = handovers(client, args[0], SETTLE_MS, seconds);
+			else if (args[1].equals("short"))
+				all = handovers(client, args[0], SHORT_MS, seconds);
 			else if (args[1].equals("hundred"))
 				all = hundred(client, seconds);
 			else
@@ -113,7 +116,7 @@ public class CuratorBench
 		}, seconds);
 	}
 
-	private static long[] handovers(CuratorFramework client, String hosts, double seconds) throws Exception
+	private static long[] handovers(CuratorFramework client, String hosts, long waitMs, double seconds) throws Exception
 	{
 		ExecutorService thread = Executors.newSingleThreadExecutor();
 
@@ -130,7 +133,7 @@ public class CuratorBench
 					waiter.release();
 					return at;
 				});
-				Thread.sleep(SETTLE_MS);
+				Thread.sleep(waitMs);
 				long start = System.nanoTime();
 				holder.release();
 				return granted.get() - start;

@@ -1,4 +1,4 @@
-// etcd_bench ENDPOINTS mutex|service own|one|handover|hundred CLIENTS SECONDS WARM_UP:
+// etcd_bench ENDPOINTS mutex|service own|one|handover|short|hundred CLIENTS SECONDS WARM_UP:
 // CuratorBench.java for etcd.
 //
 // mutex is clientv3's concurrency.Mutex, service is etcd's lock service, over gRPC. Prints what all
@@ -65,8 +65,8 @@ func lock(client *clientv3.Client, kind string, name string) (func() error, func
 		}
 }
 
-// See SETTLE in bench/sections/network.pl.
-const settle = 150 * time.Millisecond
+// See SETTLE and SHORT in bench/sections/network.pl.
+const settle, short = 150 * time.Millisecond, 20 * time.Millisecond
 
 func connect() *clientv3.Client {
 	client, err := clientv3.New(clientv3.Config{Endpoints: strings.Split(os.Args[1], ","), DialTimeout: 10 * time.Second})
@@ -104,7 +104,7 @@ func hundred(client *clientv3.Client, seconds float64) []float64 {
 }
 
 // Time the way of a lock from one client to a second, which has its own connection.
-func handovers(client *clientv3.Client, kind string, seconds float64) []float64 {
+func handovers(client *clientv3.Client, kind string, wait time.Duration, seconds float64) []float64 {
 	acquire, release := lock(client, kind, "/"+kind+"/handover")
 	otherAcquire, otherRelease := lock(connect(), kind, "/"+kind+"/handover")
 	granted := make(chan time.Time)
@@ -116,7 +116,7 @@ func handovers(client *clientv3.Client, kind string, seconds float64) []float64 
 			check(otherRelease())
 			granted <- at
 		}()
-		time.Sleep(settle)
+		time.Sleep(wait)
 		start := time.Now()
 		check(release())
 		return (<-granted).Sub(start)
@@ -172,7 +172,9 @@ func main() {
 	var sorted []float64
 	switch which := os.Args[3]; which {
 	case "handover":
-		sorted = handovers(client, kind, seconds)
+		sorted = handovers(client, kind, settle, seconds)
+	case "short":
+		sorted = handovers(client, kind, short, seconds)
 	case "hundred":
 		sorted = hundred(client, seconds)
 	default:

@@ -17,20 +17,22 @@ use constant ROUND_TRIP => 2000;
 # Seconds that a waiter is queued before a handover, here and in the peers. etcd needs up to 100 ms
 # to establish the watch of Go's Mutex, and that time is not part of a handover.
 use constant SETTLE => 0.15;
+# The same for a short hold, which ends before zklock on etcd watches the queue.
+use constant SHORT => 0.02;
 
 my $heading = 'With a round trip of 2 ms to the coordinator';
 
 # Return the median time from a release on one server to the grant on the other.
 sub time_handovers
 {
-	my ($for, @servers) = @_;
+	my ($for, $wait, @servers) = @_;
 	my ($holder, $waiter) = map { $_->session } @servers;
 	my ($acquire, $release) = map { "SELECT zk_lock_$_('network/handover')" } qw(acquire release);
 	# As in the peers, the holder acquires a free lock, so it does not know of the waiter.
 	my $handover = sub {
 		$holder->query($acquire);
 		$waiter->send($acquire);
-		sleep SETTLE;
+		sleep $wait;
 		my $start = time;
 		$holder->send($release);
 		$waiter->answer;
@@ -48,7 +50,7 @@ sub time_handovers
 	return { median => median(@took) };
 }
 
-# Measure the three rows on one coordinator.
+# Measure the rows on one coordinator.
 sub measure_network
 {
 	my ($distant) = @_;
@@ -74,7 +76,8 @@ sub measure_network
 	my $names = join ',', map { "network/m$_" } 100 .. 199;
 
 	$row->('Acquire and release a free lock', 'own', $loop->(cycle(q{'network/free'})));
-	$row->('A handover from one server to another', 'handover', sub { return time_handovers($_[0], @servers) });
+	$row->('A handover from one server to another', 'handover', sub { return time_handovers($_[0], SETTLE, @servers) });
+	$row->('A handover after a short hold', 'short', sub { return time_handovers($_[0], SHORT, @servers) });
 	$row->('Acquire and release 100 free locks at once', 'hundred',
 		$loop->("SELECT zk_locks_acquire('{$names}'::text[]);\nSELECT zk_lock_release_all();\n"));
 	$_->stop foreach @servers;
@@ -92,7 +95,8 @@ sub section_network
 	}
 	explain($heading,
 		'All clients connect through a relay that delays the responses. An echo through it took ' . us($measured) . '. '
-		  . 'A handover is the time from the release to the grant, with one waiter that is already queued. For 100 locks, zklock calls '
+		  . 'A handover is the time from the release to the grant, with one waiter that has been queued for 150 ms, or for 20 ms '
+		  . 'with a short hold. For 100 locks, zklock calls '
 		  . '`zk_locks_acquire`, Curator uses `InterProcessMultiLock`, and Go locks and unlocks 100 Mutexes in order.');
 	return;
 }
