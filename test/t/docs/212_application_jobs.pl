@@ -16,8 +16,10 @@ my $zk = coordinator(tick => 500)->start;
 my $node = zk_server('a', $zk, conf => "listen_addresses = '127.0.0.1'\n");
 sql($node, 'CREATE TABLE work (what text)');
 my $lock = 'billing/nightly';
-my %block = slurp_file('doc/applications.md') =~ /^```(?:python|java|js) (\w+)\n(.*?)^```$/msg;
-is(join(' ', sort keys %block), 'django jdbc node psycopg sqlalchemy', 'the examples of the page');
+my %file = (django => 'guarded_django.py', jdbc => 'GuardedJob.java', node => 'guarded_node.js', sqlalchemy => 'guarded_sqlalchemy.py');
+my $page = slurp_file('doc/applications.md');
+my %block = ($page =~ /^```python (\w+)\n(.*?)^```$/msg, map { $_ => slurp_file("doc/examples/$file{$_}") } grep { $page =~ /\Q$file{$_}\E/ } keys %file);
+is(join(' ', sort keys %block), 'django jdbc node psycopg sqlalchemy', 'the examples that the page has or names');
 
 # Returns the command that runs the page's code under a program of test/drivers. That program starts
 # the job for each input line. The job's work inserts a row, prints "working", and executes the next
@@ -34,7 +36,7 @@ sub command
 	}
 	if ($driver eq 'node')
 	{
-		write_file("$directory/guarded_job.js", "$block{$driver}module.exports = runJob;\n");
+		write_file("$directory/guarded_job.js", $block{$driver});
 		return (ZkDriver::node_command($directory), "$programs/job.js", "postgresql://$user\@$address");
 	}
 	write_file("$directory/guarded_job.py", $block{$driver});
