@@ -1,7 +1,7 @@
 -- nightly.sql - a nightly job that runs once, although cron starts it with psql at 02:00 on three servers.
 --
 -- All three write to the database "accounts". It needs the extension, but neither shared_preload_libraries
--- nor a coordinator. The database that acquires the lock needs dblink. For pg_cron, see pg_cron.sql.
+-- nor a coordinator. The database that acquires the lock needs dblink. For pg_cron, see job_server.sql.
 --
 -- Exit status 0: this server or another one has done the night. 2 or 3: find the cause, and run it again.
 

@@ -1,6 +1,6 @@
 -- pg_cron_dblink.sql - a job that pg_cron starts on every server, and whose work is done once per tick.
 --
--- This version uses dblink and computes its own ticks. pg_cron.sql does the same with zk_job_run_due.
+-- This version uses dblink and computes its own ticks. job_server.sql does the same with zk_job_run_due.
 --
 -- A lock alone is not enough. A server that is slow, or whose clock is 300 ms late, can acquire the lock after
 -- another has finished, and repeat the tick. The target database therefore records the latest tick in the

@@ -51,7 +51,7 @@ CREATE SCHEMA ledger;
 IMPORT FOREIGN SCHEMA public LIMIT TO (zk_fence_remote, entry) FROM SERVER ledger INTO ledger;
 CREATE PROCEDURE ledger.bill(tick timestamptz) LANGUAGE sql AS 'INSERT INTO ledger.entry VALUES (tick)';
 END
-my $job = sub { return $node->safe_psql('jobs', $readme{job}) };
+my $job = sub { return $node->safe_psql('jobs', "SET ROLE app;\n$readme{job}") };
 like($job->(), qr{^not due\|\nbilling/nightly\|idle\|\|[^|]+\|\|\z}m, 'the job waits for its first night');
 $node->safe_psql('jobs', q{SELECT zk_job_skip('billing/nightly', '-infinity')});
 like($job->(), qr{^done\|(.+)\nbilling/nightly\|idle\|\1\|}m, 'with an open tick it runs, and zk_jobs shows that');

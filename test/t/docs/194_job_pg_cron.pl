@@ -8,7 +8,6 @@ use warnings;
 use File::Basename qw(dirname);
 use PostgreSQL::Test::Utils;
 use Test::More;
-use ZkJobs qw(start_ledger);
 use ZkTest;
 
 my $pg_config = $ENV{PGCONFIG} || 'pg_config';
@@ -17,13 +16,23 @@ plan skip_all => 'no pg_cron (package postgresql-NN-cron)' unless -e "$share/ext
 plan skip_all => 'an instrumented server has its own preloaded library' unless ZkTest::Clock->possible;
 
 my $doc = dirname(__FILE__) . '/../../../doc';
-my %block = slurp_file("$doc/scheduled-jobs.md") =~ /^```sql (\w+)\n(.*?)^```$/msg;
-is(join(' ', sort keys %block), 'job schedule server state target', 'the blocks of the example');
-my $file = slurp_file("$doc/examples/pg_cron.sql");
-like($file, qr/\Q$block{$_}\E/, "pg_cron.sql has the block $_") foreach sort keys %block;
+my %block = slurp_file("$doc/scheduled-jobs.md") =~ /^```(?:sql|sh) (\w+)\n(.*?)^```$/msg;
+
+# Run a command of the page in the directory of the examples.
+sub run_example
+{
+	my ($node, $command) = @_;
+	local @ENV{qw(PGHOST PGPORT)} = ($node->host, $node->port);
+	return command_ok([ 'sh', '-ec', "cd '$doc/examples'\n$command" ], $node->name . ': the file runs');
+}
 
 my $zk = coordinator(tick => 500)->start;
-my $ledger = start_ledger($block{target}, 'log_connections = on');
+my $ledger = PostgreSQL::Test::Cluster->new('ledger');
+$ledger->init;
+$ledger->append_conf('postgresql.conf', 'log_connections = on');
+$ledger->start;
+run_example($ledger, $block{target});
+sub in_target { my ($query) = @_; return sql($ledger, $query, 'accounts'); }
 my $hba = $ledger->data_dir . '/pg_hba.conf';
 my $trusted = slurp_file($hba);
 unlink $hba;
@@ -41,16 +50,16 @@ shared_preload_libraries = 'zklock, pg_cron'
 cron.host = '$host'
 cron.use_background_workers = @{[ $name eq 'b' ? 'on' : 'off' ]}
 END
+	run_example($servers[-1], $block{server} =~ s/ledger\.example/$host/r =~ s/5432/$port/r);
 	sql($servers[-1], <<'END');
-CREATE ROLE billing LOGIN;
-CREATE TABLE orders AS SELECT (current_date - day + time '12:00') AT TIME ZONE 'Europe/Berlin' AS at, amount
+INSERT INTO orders SELECT (current_date - day + time '12:00') AT TIME ZONE 'Europe/Berlin', amount
 	FROM generate_series(-2, 7) day, generate_series(1, 4) amount;
-GRANT SELECT ON orders TO billing;
+UPDATE cron.job SET active = false WHERE jobname = 'purge';
 END
-	sql($servers[-1], $block{server} =~ s/host 'ledger\.example', dbname 'accounts'/host '$host', port '$port', dbname 'postgres'/r);
-	sql($servers[-1], $block{schedule}) if $name eq 'a';
-	$servers[-1]->safe_psql('postgres', $block{job}, extra_params => [ '-U', 'billing' ]);
 }
+is(sql($servers[0], 'SELECT state FROM zk_jobs'), 'idle', 'the new job is not overdue');
+# Open the last three nights.
+sql($servers[0], q{SELECT zk_job_skip('billing/nightly', '-infinity')});
 
 # pg_cron starts jobs at full minutes, so move the clocks close to the next one. When the calls of both
 # servers find the lock taken between two ticks, the remaining ticks wait for a later minute.
@@ -70,12 +79,12 @@ foreach my $minute (1 .. 2)
 }
 
 # Three days hold three nights, give or take one when the clocks change.
-my ($rows, $days, $span, $amounts) = split /\|/, sql($ledger, 'SELECT count(*), count(DISTINCT day), max(day) - min(day) + 1, array_agg(DISTINCT amount) FROM entry');
+my ($rows, $days, $span, $amounts) = split /\|/, in_target('SELECT count(*), count(DISTINCT day), max(day) - min(day) + 1, array_agg(DISTINCT amount) FROM entry');
 like($days, qr/^[234]$/, 'the nights within max_delay are billed');
 is("$rows $span", "$days $days", 'each once, without a gap');
 is($amounts, '{10}', 'from the local orders of that day');
-is(sql($ledger, q{SELECT (tick AT TIME ZONE 'Europe/Berlin')::date = (SELECT max(day) FROM entry) FROM zk_fence_remote}), 't', 'the target shows the last tick');
-like(sql($_, $block{state}), qr{^billing/nightly\|idle\|[^|]+\|[^|]+\|[ab]\|$}, 'zk_jobs shows the job on ' . $_->name) foreach @servers;
+is(in_target(q{SELECT (tick AT TIME ZONE 'Europe/Berlin')::date = (SELECT max(day) FROM entry) FROM zk_fence_remote}), 't', 'the target shows the last tick');
+like(sql($_, $block{state} =~ s/.*zk_job_add_tick.*\n//r), qr{^billing/nightly\|idle\|[^|]+\|[^|]+\|[ab]\|$}, 'zk_jobs shows the job on ' . $_->name) foreach @servers;
 like(slurp_file($ledger->logfile), qr/identity="billing" method=scram-sha-256/, 'billing has logged in with its password');
 
 # The recipes of doc/operations.md and doc/troubleshooting.md. The first host of the target is down.
@@ -83,16 +92,16 @@ my %recipe = map { slurp_file("$doc/$_.md") =~ /^```sql ([\w-]+)\n(.*?)^```$/msg
 my $down = PostgreSQL::Test::Utils::tempdir_short();
 sql($_, $recipe{'target-hosts'} =~ s/ledger1\.example,ledger2\.example/$down,$host/r . 'UPDATE cron.job SET active = false')
   foreach @servers;
-my ($call) = $block{job} =~ /(CALL zk_job_run_due.*) \$\$/;
-my $entries = sql($ledger, 'SELECT * FROM entry ORDER BY day');
-my ($last, $before) = split /\|/, sql($ledger, 'SELECT max(day), max(day) - 1 FROM entry');
+my ($call) = slurp_file("$doc/examples/job_server.sql") =~ /(CALL zk_job_run_due.*) \$\$/;
+my $entries = in_target('SELECT * FROM entry ORDER BY day');
+my ($last, $before) = split /\|/, in_target('SELECT max(day), max(day) - 1 FROM entry');
 
 # Removes the last night from the target, and waits until the lock is free.
 sub repair
 {
 	my $operator = ZkTest::Session->new($servers[0]);
 	my $token = $operator->query($recipe{'repair-lock'});
-	sql($ledger, $recipe{'repair-target'} =~ s/\b157\b/$token/r =~ s/2026-03-10/$last/r =~ s/2026-03-09 02:00/$before 02:00/r);
+	in_target($recipe{'repair-target'} =~ s/\b157\b/$token/r =~ s/2026-03-10/$last/r =~ s/2026-03-09 02:00/$before 02:00/r);
 	$operator->quit;
 	$servers[0]->poll_query_until('postgres', q{SELECT count(*) = 0 FROM zk_lock_queue('billing/nightly')}) or die 'the lock stays taken';
 	return;
@@ -100,21 +109,25 @@ sub repair
 sub call_as_billing { return join '', ($servers[0]->psql('postgres', $call, extra_params => [ '-U', 'billing' ]))[ 1, 2 ]; }
 
 repair();
-is(sql($ledger, 'SELECT max(day) FROM entry'), $before, 'the repair removes the last night from the guarded table');
+is(in_target('SELECT max(day) FROM entry'), $before, 'the repair removes the last night from the guarded table');
 like(call_as_billing(), qr/^done\|/, 'the next call repeats it, through the second host');
-is(sql($ledger, 'SELECT * FROM entry ORDER BY day'), $entries, 'each night is there once');
+is(in_target('SELECT * FROM entry ORDER BY day'), $entries, 'each night is there once');
 
 repair();
-sql($ledger, 'REVOKE INSERT ON entry FROM billing');
+in_target('REVOKE INSERT ON entry FROM billing');
 like(call_as_billing(), qr/permission denied/, 'a tick fails');
 like(sql($servers[0], $recipe{'job-state'}), qr/^failing\|.*42501/, 'the state shows that');
 sql($servers[0], $recipe{'skip-tick'});
 like(call_as_billing(), qr/^not due\|/, 'the tick is given up');
 
-my %extensions = slurp_file("$doc/extensions.md") =~ /^```sql (\w+)\n(.*?)^```$/msg;
-sql($servers[0], $extensions{purge} . q{UPDATE cron.job_run_details SET end_time = end_time - interval '8 days' WHERE runid = 1});
-sql($servers[0], sql($servers[0], q{SELECT command FROM cron.job WHERE jobname = 'purge'}));
-is(sql($servers[0], 'SELECT min(runid) FROM cron.job_run_details'), 2, 'the purge of doc/extensions.md removes only the old run');
+like(sql($servers[0], $block{state}), qr{\A(.+)\nbilling/nightly\|idle\|[^|]*\|\1\|}, 'the page requests an additional run');
+
+sql($servers[0], <<'END');
+UPDATE cron.job_run_details SET end_time = end_time - interval '8 days' WHERE runid = 1;
+INSERT INTO cron.job_run_details (runid, username, status) VALUES (0, 'billing', 'failed');
+END
+sql($servers[0], 'SET ROLE billing;' . sql($servers[0], q{SELECT command FROM cron.job WHERE jobname = 'purge'}));
+is(sql($servers[0], 'SELECT min(runid) FROM cron.job_run_details'), 2, 'the purge removes the old run and the one without an end');
 
 $_->stop foreach @servers, $ledger;
 done_testing();

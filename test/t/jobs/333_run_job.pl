@@ -95,7 +95,7 @@ my ($program) = grep { -x } map { "$_/zklock-run" } split /:/, $ENV{PATH};
 symlink $program, "$directory/zklock-run" or die "symlink: $!";
 write_file("$directory/backup", "#!/bin/sh\necho \$ZKLOCK_TICK >>$directory/backups\n");
 chmod 0755, "$directory/backup";
-write_file("$directory/.pg_service.conf", "[jobs]\nhost=@{[ $node->host ]}\nport=@{[ $node->port ]}\ndbname=postgres\nuser=backup\n");
+write_file("$directory/.pg_service.conf", $block{'pg_service.conf'} =~ s/^host=.*\ndbname=jobs/host=@{[ $node->host ]}\nport=@{[ $node->port ]}\ndbname=postgres/mr);
 s{/usr/local/bin}{$directory}g foreach values %block;
 write_file("$directory/$_", $block{$_}) foreach qw(run-crontab backup.service backup.timer);
 like(sql($node, $block{'run-schedule'}), qr/\d/, 'the schedule of the example');
