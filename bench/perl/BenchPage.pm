@@ -208,7 +208,8 @@ sub write_pages
 			. 'computed within each run. Unlike the other clients, zklock does not '
 			. 'wait for the coordinator on release: it batches the release with the next request.'),
 		"\n",
-		wrapped('The coordinator, a single node with fsync on, shared one machine with PostgreSQL and the clients. Your times depend '
+		wrapped('The coordinator, a single node with fsync on, shared one machine with PostgreSQL and the clients. Each table is a '
+			  . 'separate measurement, and one figure can differ by 70 % between tables, so compare only within a row. Your times depend '
 			  . "on your network and disks more than the ratios do. $how"
 			  . ($opt{plots} ? ' See [capacity.md](capacity.md) for sizing a coordinator.' : '')))
 	  if @headings;

@@ -270,7 +270,7 @@ sub write_capacity
 removes at most 10,000 a minute (the Java property `znode.container.maxPerMinute`). At a higher rate they fill the heap, and
 the node slows down or stops responding. Raise that property, or map the IDs to a fixed set of names. With reused names, the
 limit is the disk: every node writes twice for an unbatched lock, a slow fsync limits throughput before the processor does,
-and the log grows until `autopurge` runs. One server is limited to 900 kB of paths, about 9,000 locks. Clients that read a
+and the log grows until `autopurge` runs. One server is limited to 900 kB of paths, about 9,000 locks with names of 30 bytes. Clients that read a
 lock's whole queue, such as Curator, reject responses above 1 MB, or about 17,000 contenders; zklock accepts them.
 END
 		etcd => <<'END',

@@ -1,5 +1,5 @@
 # Alerts for zklock on the metrics of postgres_exporter.yml and postgres_exporter_target.yml: name this
-# file below rule_files in prometheus.yml. doc/monitoring.md says why each matters.
+# file below rule_files in prometheus.yml. doc/monitoring.md has more queries.
 
 groups:
   - name: zklock
@@ -38,7 +38,7 @@ groups:
           summary: "The coordinator answers {{ $labels.server_name }} slowly: {{ $value | humanizeDuration }}"
           description: "The lease is shorter by that time, so a brief outage can cancel transactions."
       - alert: ZklockWaiting
-        # how late a job may be
+        # A holder is stuck, possibly on another server. Set this to how late a job may be.
         expr: zklock_locks_oldest_seconds{state="waiting"} > 3600
         labels: {severity: warning}
         annotations:
@@ -53,6 +53,7 @@ groups:
           summary: "Job {{ $labels.name }} is failing"
           description: "zk_jobs.last_error has the server and the cause."
       - alert: ZklockJobOverdue
+        # No server calls the job, the calls fail before the attempt, or an attempt hangs past the next tick.
         expr: max by (name) (zklock_job_info{state="overdue"})
         labels: {severity: critical}
         annotations:

@@ -48,13 +48,10 @@ sub run
 my $text = slurp_file("$doc/monitoring.md");
 my %block;
 $block{$1} = $2 while $text =~ /^```sql ([\w-]+)\n(.*?)^```$/msg;
-is(scalar keys %block, 12, 'the blocks of doc/monitoring.md');
+is(scalar keys %block, 8, 'the blocks of doc/monitoring.md');
 my %expected = (
 	health => qr/^b\|connected\|127\.0\.0\.1:\d+\|00:00:0[1-9]/,
 	blockers => qr/^\d+\|billing\/nightly\|[0-9:.]+\|a\|\d+\|\w+\|nightly\|[0-9:.]+\|SELECT public\.zk_lock_break\('billing\/nightly'::pg_catalog\.text, '5 s'::pg_catalog\.interval\);$/,
-	queue => qr/^1\|t\|exclusive\|a\|.*\n2\|f\|exclusive\|b\|/,
-	'cluster-locks' => qr/^billing\/nightly\|a\|\d+\|nightly\|[0-9:.]+\|1\nforgotten\|b\|/,
-	'cluster-jobs' => qr/^mail\/daily\|[^|]+\|\|a$/m,
 	jobs => qr/^backup\|failing\|\|a\|1\|a: disk full$/,
 	'long-holders' => qr/^forgotten\|\d+\|\w+\|forgotten\|backend\|[0-9:.]+$/,
 	'idle-holders' => qr/^forgotten\|\d+\|idle\|/,
@@ -62,11 +59,8 @@ my %expected = (
 	# etcd ends a session of any size
 	budgets => on_etcd() ? qr/^\d+\|4096\|\|$/ : qr/^\d+\|4096\|0\.\d\|0\.\d$/,
 	'target-jobs' => qr/^billing\|[^|]+\|00:3\d:[0-9:.]+$/,
-	contention => qr/^(?:.*\n)*forgotten\|1\|0\|/,
 );
 like(run($block{$_}), $expected{$_} // qr/^$/, "doc/monitoring.md: $_") foreach sort keys %block;
-my ($watch) = $text =~ /^(SELECT .*) \\watch 1$/m;
-like(run($watch), qr/^billing\/nightly\|waiting\|.*\nforgotten\|held\|/s, 'doc/monitoring.md: the line for psql');
 
 # YAML of a simple kind: a query is what is indented below "query: |"
 my $exporter = join "\n", map { slurp_file("$doc/examples/postgres_exporter$_.yml") } '', '_target';

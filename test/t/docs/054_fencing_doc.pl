@@ -19,7 +19,9 @@ my $blocks = () = $doc =~ /^```\w/mg;
 is(scalar keys %example, $blocks, 'every example has a name of its own');
 # and the examples of zk_fence_once
 my $scheduled = slurp_file(dirname(__FILE__) . '/../../../doc/ticks.md');
-($example{$_}) = $scheduled =~ /^```sql $_\n(.*?)^```$/ms foreach qw(once-per-tick missed-ticks first-night);
+($example{'once-per-tick'}) = $scheduled =~ /^```sql once-per-tick\n(.*?)^```$/ms;
+@example{qw(first-night missed-ticks)} = map { s/^--.*\n//mgr } (split /\n\n/, slurp_file('doc/examples/missed_nights.sql'))[ 1, 2 ];
+$example{'two-connections'} = slurp_file('doc/examples/two_connections.py');
 
 my $zk = coordinator(tick => 500)->start;
 my $jobs = zk_server('jobs', $zk);

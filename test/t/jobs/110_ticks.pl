@@ -279,10 +279,9 @@ SKIP:
 	$a->query(q{SELECT zk_tick_done('removed')});
 }
 
-# The job of doc/ticks.md, as it stands there. Three days are open, and whoever begins with the first fails.
+# The job of doc/examples/send_mails.sql. Three days are open, and whoever begins with the first fails.
 {
-	my $doc = slurp_file('doc/ticks.md');
-	my ($job, $first) = map { $doc =~ /^```sql $_\n(.*?)^```$/ms ? $1 : die "no example $_" } qw(send-mails first-tick);
+	my (undef, $first, $job) = map { s/^--.*\n//mgr } split /\n\n/, slurp_file('doc/examples/send_mails.sql');
 	my $dir = PostgreSQL::Test::Utils::tempdir('mails');
 	append_to_file("$dir/send", "#!/bin/sh\ncat >>$dir/sent\n[ -e $dir/works ]\n");
 	chmod 0755, "$dir/send";

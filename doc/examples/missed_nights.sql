@@ -1,0 +1,21 @@
+-- missed_nights.sql - a job that writes to one database, computes its own ticks, and also runs missed nights.
+--
+-- It uses UTC, where every day has 24 hours. See doc/ticks.md.
+
+-- Once, with the level operate: set the starting point.
+SELECT zk_fence_once_reset('billing/nightly', date_trunc('day', now(), 'UTC') - interval '24 hours');
+
+-- Regularly. The block commits, so hold a backend-level lock: SELECT zk_lock_acquire('billing/nightly').
+DO $$
+DECLARE
+	night timestamptz;
+	mine boolean;
+BEGIN
+	FOR night IN SELECT generate_series(zk_fence_once_last('billing/nightly') + interval '24 hours', now(), '24 hours') LOOP
+		SELECT zk_fence_once('billing/nightly', night, zk_fencing_token('billing/nightly')) INTO mine;
+		IF mine THEN
+			INSERT INTO ledger VALUES (format('%s was billed', night));
+		END IF;
+		COMMIT;
+	END LOOP;
+END $$;
