@@ -8,6 +8,7 @@ use warnings;
 
 use PostgreSQL::Test::Utils;
 use Test::More;
+use Time::HiRes ();
 use ZkRelease;
 use ZkTest;
 
@@ -47,6 +48,8 @@ sub check_locks
 	is($there->query("SELECT server, pid FROM zk_lock_queue('$name/handover')"), "$server|" . $here->backend, "$name: contender data");
 	$there->send("SELECT zk_xact_lock_acquire('$name/handover') > $token");
 	wait_for_queue("$name/handover", 2);
+	# On etcd, a current server rewrites the waiter's key once its watch shows that key.
+	Time::HiRes::sleep(0.5) if on_etcd();
 	$here->query('SELECT zk_lock_release_all()');
 	is($there->wait, 't', "$name: a handover");
 	return;
