@@ -105,7 +105,7 @@ connects($node, 'a renewed certificate');
 
 SKIP:
 {
-	skip 'OpenSSL has providers only since version 3', 2 if `openssl version` =~ /^OpenSSL 1/;
+	skip 'OpenSSL has providers only since version 3', 2 if `ldd \$(pg_config --pkglibdir)/zklock_etcd.so` =~ /libssl\.so\.1/;
 	local $ENV{OPENSSL_CONF} = $security->secret('fips.cnf', <<'END');
 openssl_conf = main
 [main]

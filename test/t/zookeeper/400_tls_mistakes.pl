@@ -25,7 +25,7 @@ like((timed_query($node, q{SELECT zk_lock_acquire('x', timeout => '200 ms')}))[0
 
 foreach my $mistake (
 	[ "the system's CAs", "zklock.ssl_ca_file = ''", qr/certificate was not accepted/ ],
-	[ 'another name', hosts("zookeepers://other.test:$secure"), qr/other\.test:$secure: .*hostname mismatch/ ],
+	[ 'another name', hosts("zookeepers://other.test:$secure"), qr/other\.test:$secure: .*[Hh]ostname mismatch/ ],
 	[ 'an address for the name', hosts("zookeepers://127.0.0.1:$secure"), qr/IP address mismatch/ ],
 	[ 'no client certificate', $security->tls_settings(client => ''), qr/zklock\.ssl_cert_file/ ],
 	[ 'a client certificate of another CA', $security->tls_settings(client => 'stranger'), qr/zklock\.ssl_cert_file/ ],
@@ -93,7 +93,7 @@ $zk->kill_node(1);
 $security->secret('zk1.test.pem', slurp_file($security->certificate('zk_1.test') . '.pem'));
 $zk->start_node(1);
 restart_with($node, hosts("zookeepers://other_1.test:$secure"));
-refuses($node, qr/hostname mismatch/, 'a wrong name with an underscore');
+refuses($node, qr/[Hh]ostname mismatch/, 'a wrong name with an underscore');
 reload_with($node, hosts("zookeepers://zk_1.test:$secure"));
 connects($node, 'a name with an underscore');
 
