@@ -52,9 +52,9 @@ typedef struct ZklAttempt
 
 	int64		token;			/* of the lock; 0 = not acquired */
 	bool		started;		/* and has not ended */
+	bool		canceled;		/* so the report must not take long */
 	ZklTime		started_at;
 	ZklTickClaim *claim;
-	bool		canceled;		/* so the report must not take long */
 } ZklAttempt;
 
 /* Prepares an attempt by this server at the job that the first argument names. */
