@@ -28,21 +28,13 @@
 
 #include "etcd/internal.h"
 
-/* Write the key with this last part in the slot's queue. */
-static void
-queue_key(const Etcd *etcd, const Slot *slot, const char *node, char key[KEY_SIZE + ZKL_NODE_SIZE])
-{
-	etcd_prefix(etcd, slot->want.name, key);
-	snprintf(key + strlen(key), ZKL_NODE_SIZE, "%s", node);
-}
-
 /* Is this the key with that last part in the slot's queue? */
 bool
 etcd_is_key(const Etcd *etcd, const Slot *slot, const EtcdKv *kv, const char *node)
 {
 	char		key[KEY_SIZE + ZKL_NODE_SIZE];
 
-	queue_key(etcd, slot, node, key);
+	etcd_queue_key(etcd, slot->want.name, node, key);
 	return kv->key.len == strlen(key) && memcmp(kv->key.data, key, kv->key.len) == 0;
 }
 
@@ -101,7 +93,7 @@ etcd_handover_add(Etcd *etcd, EtcdTxn *txn, Slot *slot)
 	if (session == 0 || session == etcd->session || !slot->queue.first || slot->handed_over || etcd->conn.status.full)
 		return false;
 	slot->handed_over = true;
-	queue_key(etcd, slot, slot->next, key);
+	etcd_queue_key(etcd, slot->want.name, slot->next, key);
 	nested = etcd_nested(&etcd->arena, txn, ETCD_THEN);
 	etcd_compare(&etcd->arena, nested, ETCD_CREATED, key, created);
 	put = etcd_put(&etcd->arena, nested, ETCD_THEN, key);

@@ -122,8 +122,7 @@ begin(Etcd *etcd, int place, ZklTime now)
 	{
 		char		key[KEY_SIZE + ZKL_NODE_SIZE];
 
-		etcd_prefix(etcd, asked->question.name, key);
-		snprintf(key + strlen(key), ZKL_NODE_SIZE, "%s", asked->question.contender);
+		etcd_queue_key(etcd, asked->question.name, asked->question.contender, key);
 		(void) etcd_get(&etcd->arena, txn, ETCD_THEN, key);
 		range->min_create_revision = asked->question.after + 1;
 	}
