@@ -4,7 +4,6 @@
 use strict;
 use warnings;
 
-use HTTP::Tiny;
 use Test::More;
 use Time::HiRes qw(time);
 use ZkTest;
@@ -30,8 +29,7 @@ foreach my $hundred (0 .. STRANGERS / 100 - 1)
 # So many bytes of answers has etcd sent.
 sub sent
 {
-	my $metrics = HTTP::Tiny->new->get($etcd->url(1) . '/metrics')->{content};
-	return $metrics =~ /^etcd_network_client_grpc_sent_bytes_total (\S+)/m ? $1 : die 'there are no metrics';
+	return $etcd->metric(1, 'etcd_network_client_grpc_sent_bytes_total') || die 'there are no metrics';
 }
 
 sub ahead { return sql($node, q{SELECT string_agg(ahead::text, ' ' ORDER BY ahead) FROM zk_locks WHERE name = 'long'}); }
