@@ -51,7 +51,7 @@ BEGIN
 END $$;
 
 COMMENT ON COLUMN @extschema@.zk_jobs.last_error IS 'caller, SQLSTATE and message of the latest error, or another reason why ticks do not run; a success does not clear an error';
-COMMENT ON COLUMN @extschema@.zk_jobs.last_error_at IS 'time of that error; for an attempt that ended without a report, its start; NULL for a lasting obstacle';
+COMMENT ON COLUMN @extschema@.zk_jobs.last_error_at IS 'time of that error; for an attempt that ended without a report, its start; NULL if last_error describes a current condition';
 COMMENT ON COLUMN @extschema@.zk_jobs.retry_delay IS 'time from a failure to the next attempt at that tick';
 COMMENT ON COLUMN @extschema@.zk_jobs.max_attempts IS 'failed attempts after which a tick is skipped';
 

@@ -437,7 +437,7 @@ COMMENT ON COLUMN zk_jobs.last_started_at IS 'start of the latest attempt';
 COMMENT ON COLUMN zk_jobs.last_duration IS 'duration of the latest attempt; NULL until it reports its end';
 COMMENT ON COLUMN zk_jobs.failures IS 'failed attempts since the last success or skip';
 COMMENT ON COLUMN zk_jobs.last_error IS 'caller, SQLSTATE and message of the latest error, or another reason why ticks do not run; a success does not clear an error';
-COMMENT ON COLUMN zk_jobs.last_error_at IS 'time of that error; for an attempt that ended without a report, its start; NULL for a lasting obstacle';
+COMMENT ON COLUMN zk_jobs.last_error_at IS 'time of that error; for an attempt that ended without a report, its start; NULL if last_error describes a current condition';
 COMMENT ON COLUMN zk_jobs.schedule IS 'cron expression, macro or interval';
 COMMENT ON COLUMN zk_jobs.time_zone IS 'time zone of the schedule';
 COMMENT ON COLUMN zk_jobs.mode IS 'target, retry or no retry';
