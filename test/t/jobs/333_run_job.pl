@@ -91,6 +91,7 @@ is(job('steady', "state, last_tick = '$ticks[1]'"), 'idle|t', 'the job is idle')
 
 # The examples. Their paths are moved into a directory of this test.
 my %block = slurp_file('doc/zklock-run.md') =~ /^```\w+ ([\w.-]+)\n(.*?)^```$/msg;
+$block{$_} = slurp_file("doc/examples/$_") foreach qw(backup.service backup.timer);
 my ($program) = grep { -x } map { "$_/zklock-run" } split /:/, $ENV{PATH};
 symlink $program, "$directory/zklock-run" or die "symlink: $!";
 write_file("$directory/backup", "#!/bin/sh\necho \$ZKLOCK_TICK >>$directory/backups\n");
