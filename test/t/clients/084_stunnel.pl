@@ -20,7 +20,7 @@ plan skip_all => 'no stunnel (package stunnel4)' unless $program;
 plan skip_all => 'no openssl (package openssl)' unless grep { -x "$_/openssl" } split /:/, $ENV{PATH};
 
 my $doc = dirname(__FILE__) . '/../../../doc';
-my ($certificates) = slurp_file("$doc/zookeeper.md") =~ /^```sh certificates\n(.*?)^```$/ms or die 'no certificates';
+my $certificates = slurp_file("$doc/examples/certificates.sh");
 my (undef, $client_conf, $server_conf) = split /^; -{60,}\n(?=; \d\.)/m, slurp_file("$doc/examples/stunnel.conf");
 
 my $zk = coordinator(tick => 500)->start;
@@ -31,6 +31,10 @@ END { local $?; kill 'KILL', values %pid if %pid; }
 
 # The commands of the page, for two machines
 is(system('bash', '-euc', "cd $dir\n$certificates"), 0, 'the certificates of doc/zookeeper.md');
+my @first = map { slurp_file("$dir/$_.crt") } qw(zklock-ca pg1.example);
+is(system('sh', '-c', "cd $dir\n$certificates"), 0, 'their renewal');
+is(slurp_file("$dir/zklock-ca.crt"), $first[0], 'keeps the CA');
+isnt(slurp_file("$dir/pg1.example.crt"), $first[1], 'and replaces a certificate');
 ok(-s "$dir/$_", "$_ is there") foreach qw(zklock-ca.crt zk1.example.crt pg1.example.key);
 
 sub start_stunnel

@@ -20,6 +20,7 @@ my $security = ZkSecurity->new;
 my $dir = $security->path('.');
 my $port = PostgreSQL::Test::Cluster::get_free_port();
 my %block = slurp_file('doc/zookeeper.md') =~ /^```\w+ ([\w-]+)\n(.*?)^```$/msg;
+$block{certificates} = slurp_file('doc/examples/certificates.sh');
 foreach (values %block)
 {
 	s{/etc/(?:zookeeper/conf|zookeeper|postgresql)}{$dir}g;
