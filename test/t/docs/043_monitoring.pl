@@ -48,7 +48,9 @@ sub run
 my $text = slurp_file("$doc/monitoring.md");
 my %block;
 $block{$1} = $2 while $text =~ /^```sql ([\w-]+)\n(.*?)^```$/msg;
-is(scalar keys %block, 8, 'the blocks of doc/monitoring.md');
+my (undef, @more) = split /\n\n/, slurp_file("$doc/examples/monitoring.sql");
+$block{$_} = shift @more foreach qw(long-holders idle-holders rates budgets target-jobs);
+is(keys(%block) + @more, 8, 'the queries of doc/monitoring.md and monitoring.sql');
 my %expected = (
 	health => qr/^b\|connected\|127\.0\.0\.1:\d+\|00:00:0[1-9]/,
 	blockers => qr/^\d+\|billing\/nightly\|[0-9:.]+\|a\|\d+\|\w+\|nightly\|[0-9:.]+\|SELECT public\.zk_lock_break\('billing\/nightly'::pg_catalog\.text, '5 s'::pg_catalog\.interval\);$/,

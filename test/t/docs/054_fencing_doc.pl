@@ -18,10 +18,21 @@ $example{$1} = $2 while $doc =~ /^```\w+ ([\w-]+)\n(.*?)^```$/msg;
 my $blocks = () = $doc =~ /^```\w/mg;
 is(scalar keys %example, $blocks, 'every example has a name of its own');
 # and the examples of zk_fence_once
-my $scheduled = slurp_file(dirname(__FILE__) . '/../../../doc/ticks.md');
-($example{'once-per-tick'}) = $scheduled =~ /^```sql once-per-tick\n(.*?)^```$/ms;
+$example{'once-per-tick'} = slurp_file('doc/examples/once_per_tick.sql');
 @example{qw(first-night missed-ticks)} = map { s/^--.*\n//mgr } (split /\n\n/, slurp_file('doc/examples/missed_nights.sql'))[ 1, 2 ];
-$example{'two-connections'} = slurp_file('doc/examples/two_connections.py');
+@example{qw(two-connections dblink unguarded)} = map { slurp_file("doc/examples/$_") } qw(two_connections.py fence_dblink.sql unguarded.sql);
+(undef, @example{qw(foreign-table postgres-fdw)}) = split /\n\n/, slurp_file('doc/examples/fence_column.sql');
+my ($checked) = $doc =~ /`(zk_fence_guard\(.*'checked'\))`/ or die 'no checked guard';
+$example{'checked-column'} = $example{'guarded-column'} =~ s/inbox/strict_inbox/gr =~ s/zk_fence_guard\(.*\)/$checked/r;
+# The page refers to the setup of job_server.sql, which 194_job_pg_cron.pl runs.
+$example{'remote-server'} = <<'END';
+CREATE EXTENSION IF NOT EXISTS postgres_fdw;
+CREATE SERVER accounts FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host 'ledger.example', dbname 'accounts');
+GRANT USAGE ON FOREIGN SERVER accounts TO billing;
+CREATE SCHEMA accounts AUTHORIZATION billing;
+SELECT zk_grant('billing', 'job');
+CREATE USER MAPPING FOR billing SERVER accounts OPTIONS (user 'billing', password 'change-me');
+END
 
 my $zk = coordinator(tick => 500)->start;
 my $jobs = zk_server('jobs', $zk);
@@ -158,7 +169,7 @@ CREATE TABLE inbox (entry text, fence_token bigint);
 CREATE TABLE ledger (entry text);
 CREATE PUBLICATION p FOR TABLE inbox;
 END
-$accounts->safe_psql('postgres', example('reset'));
+$accounts->safe_psql('postgres', q{SELECT zk_fence_reset('billing/nightly')});
 is($accounts->safe_psql('postgres', q{SELECT token FROM zk_fence WHERE resource = 'billing/nightly'}), '0', 'the mark is reset');
 $accounts->safe_psql('postgres', example('subscriber'));
 (my $connection = $publisher->connstr('postgres')) =~ s/'//g;

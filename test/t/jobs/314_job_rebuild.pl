@@ -1,4 +1,4 @@
-# The statements of doc/operations.md carry stored schedules over to a restored or an empty
+# save_jobs.sql and restore_jobs.sql carry stored schedules over to a restored or an empty
 # coordinator: no finished or skipped tick runs, and no open one is lost.
 #
 # Either coordinator will do.
@@ -11,7 +11,7 @@ use Test::More;
 use ZkSchedules qw(job_server tick schedule_hourly run_due answer);
 use ZkTest;
 
-my %block = slurp_file('doc/operations.md') =~ /^```sql ([\w-]+)\n(.*?)^```$/msg;
+my %block = map { ("$_-jobs" => slurp_file("doc/examples/${_}_jobs.sql")) } qw(save restore);
 my $zk = coordinator(tick => 2000)->start;
 my $node = job_server('a', $zk);
 my ($t0, $t1, $t2) = map { tick($_) } 0 .. 2;

@@ -155,6 +155,7 @@ poll_until(sub { $s->query(due('died', 'retry')) =~ /^done/ });
 cmp_ok(time - $died_at, '>=', 2, 'after an attempt has died, the delay does not count from its start');
 
 # The recipes
+(undef, @block{qw(many-psql many-dblink jitter)}) = split /\n\n/, slurp_file('doc/examples/many_jobs.sql');
 sql($node_a, <<"END");
 CREATE EXTENSION dblink;
 CREATE SERVER self FOREIGN DATA WRAPPER dblink_fdw OPTIONS (host '@{[ $node_a->host ]}', port '@{[ $node_a->port ]}', dbname 'postgres');

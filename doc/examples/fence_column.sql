@@ -1,0 +1,9 @@
+-- fence_column.sql - write through postgres_fdw to the table with a token column of doc/fencing.md.
+--
+-- postgres_fdw uses REPEATABLE READ remotely, so the newer of two conflicting writers may get 40001.
+
+IMPORT FOREIGN SCHEMA public LIMIT TO (inbox) FROM SERVER accounts INTO accounts;
+
+SELECT zk_lock_acquire('billing/nightly');
+INSERT INTO accounts.inbox VALUES ('through postgres_fdw', zk_fencing_token('billing/nightly'));
+SELECT zk_lock_release('billing/nightly');

@@ -1,0 +1,10 @@
+-- once_per_tick.sql - do a night's work at most once, in the database where the lock is held.
+--
+-- Run it in psql, while the session holds the lock billing/nightly. doc/ticks.md has the rules.
+
+BEGIN;
+SELECT zk_fence_once('billing/nightly', date_trunc('day', now(), 'UTC'), zk_fencing_token('billing/nightly')) AS mine \gset
+\if :mine
+INSERT INTO ledger VALUES ('the night was billed');
+\endif
+COMMIT;
