@@ -1,5 +1,14 @@
 # Metrics of zklock for Prometheus, as custom queries of postgres_exporter
 # (--extend.query-path, or your exporter's equivalent). A member of pg_monitor may run them.
+#
+# Connect to a database that has the extension. The role's search_path must include the extension's
+# schema. Debian's instructions for the exporter leave it out, so run:
+#
+#   GRANT pg_monitor TO prometheus;
+#   ALTER ROLE prometheus SET search_path = prometheus, pg_catalog, public;
+#
+# On Debian, put --extend.query-path into ARGS in /etc/default/prometheus-postgres-exporter. Then
+# check that the exporter's /metrics has zklock_session_connected.
 
 zklock_session:
   query: |

@@ -1,5 +1,6 @@
 # Metrics for the target database of jobs, which needs no preloaded library. The queries of
-# postgres_exporter.yml would fail there. A member of pg_monitor may run this one.
+# postgres_exporter.yml would fail there. A member of pg_monitor may run this one. Its search_path
+# must include the schema of zk_fence_remote.
 
 zklock_target_jobs:
   query: |

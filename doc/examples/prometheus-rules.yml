@@ -4,6 +4,14 @@
 groups:
   - name: zklock
     rules:
+      - alert: ZklockNoMetrics
+        # A failed query leaves pg_up at 1. This fires only if no server at all has the metrics.
+        expr: count(pg_up == 1) unless count(zklock_session_lease_left_seconds)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "No exporter reports zklock's metrics, so the other alerts cannot fire"
+          description: "Read the exporter's log. postgres_exporter.yml says what its role needs."
       - alert: ZklockNoLease
         expr: zklock_session_lease_left_seconds == 0
         for: 1m

@@ -5,9 +5,18 @@ rule_files: [../../doc/examples/prometheus-rules.yml]
 evaluation_interval: 1m
 
 tests:
+  - name: an exporter whose queries fail
+    interval: 1m
+    input_series:
+      - {series: 'pg_up{instance="a"}', values: '1x60'}
+    promql_expr_test:
+      - {expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 1h, exp_samples: [{labels: '{alertname="ZklockNoMetrics"}', value: 1}]}
+
   - name: a healthy server
     interval: 1m
     input_series:
+      - {series: 'pg_up{instance="a"}', values: '1x60'}
+      - {series: 'pg_up{instance="target"}', values: '1x60'}
       - {series: 'zklock_session_lease_left_seconds{server_name="a"}', values: '7+0x60'}
       - {series: 'zklock_session_session_timeout_seconds{server_name="a"}', values: '10+0x60'}
       - {series: 'zklock_session_heartbeat_round_trip_seconds{server_name="a"}', values: '0.002+0x60'}
