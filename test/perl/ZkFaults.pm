@@ -30,6 +30,10 @@ use constant QUOTA => 24_000_000;    # of etcd's database, in bytes
 
 my ($zk, @servers, @clients, $count, $vigil);
 
+# A member of etcd 3.4 diverges if it restarts between the end of an alarm and the next write; see
+# doc/etcd.md. No node is killed while this file exists. It is a file because a child ends the alarm.
+my $disarming;
+
 sub chance { my ($percent) = @_; return rand(100) < $percent; }
 sub pick { my @choices = @_; return $choices[ int rand @choices ]; }
 
@@ -48,6 +52,7 @@ sub start_chaos_coordinator
 		my $credentials = PostgreSQL::Test::Utils::tempdir() . '/credentials';
 		write_file($credentials, "chaos:secret\n");
 		chmod 0600, $credentials;
+		$disarming = "$credentials.disarming" if EtcdCluster::version() =~ /^3\.4\./;
 		$zk->add_user('chaos', 'secret', ROOT . '/');
 		$zk->enable_auth('root');
 		$settings = "zklock.credentials_file = '$credentials'";
@@ -140,6 +145,7 @@ my %faults = (
 	'node killed' => sub {
 		my $n = pick(running()) // return;
 		return if grep { !$zk->pid($_) } $zk->all;
+		return if $disarming && -e $disarming;
 		$zk->kill_node($n);
 		return sub { $zk->start_node($n, wait => 0) };
 	},
@@ -261,8 +267,17 @@ sub make_room
 			my $revision = eval { $zk->revision } // return 0;
 			$zk->v3('kv/compaction', { revision => $revision, physical => JSON::PP::true }, timeout => 3);
 			$zk->v3('maintenance/defragment', {}, node => $_, timeout => 3) foreach grep { $is_large->($_) } $zk->all;
-			return eval { $zk->disarm; !(grep { $is_large->($_) } $zk->all) && !$zk->alarms };
+			write_file($disarming, '') if $disarming;
+			return eval {
+				$zk->disarm;
+				$zk->put('/disarmed', 1);
+				!(grep { $is_large->($_) } $zk->all) && !$zk->alarms;
+			};
 		}) // die 'the database stays full';
+
+	# etcd saves its database every 100 ms.
+	sleep 0.5;
+	unlink $disarming if $disarming;
 	return;
 }
 

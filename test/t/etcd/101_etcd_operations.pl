@@ -49,7 +49,12 @@ sub answer
 
 	$etcd->compact;
 	$etcd->defrag(1);
+	like($etcd->v3('kv/put', { key => EtcdCli::b64('/refused'), value => EtcdCli::b64('x') })->{error}, qr/database space exceeded/, 'the alarm refuses a write');
 	$etcd->disarm;
+	$etcd->put('/disarmed', 1);
+	$etcd->stop_node(1);
+	$etcd->start_node(1);
+	is($etcd->get('/refused'), undef, 'after the write of the manual, a restart does not execute the refused one');
 	ok(defined poll_until(sub { answer($node, q{SELECT zk_lock_try_acquire('new')}) =~ /^\d+$/ }), 'compacted, defragmented, disarmed: there are locks again');
 	ok(defined poll_until(sub { sql($node, q{SELECT coalesce(trouble, '') FROM zk_session}) eq '' }), 'and no trouble');
 	$waiter->quit;
