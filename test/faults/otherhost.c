@@ -26,6 +26,15 @@ gethostname(char *name, size_t len)
 	return 0;
 }
 
+/* With _FORTIFY_SOURCE, a build with sanitizers calls this function of glibc instead. */
+extern int	checked_gethostname(char *name, size_t len, size_t size) __asm__("__gethostname_chk");
+
+int
+checked_gethostname(char *name, size_t len, size_t size)
+{
+	return gethostname(name, len < size ? len : size);
+}
+
 int
 kill(pid_t pid, int sig)
 {
