@@ -24,8 +24,10 @@ sub trouble_becomes
 }
 
 $etcd->v3_ok('maintenance/alarm', { action => 'ACTIVATE', alarm => 'NOSPACE', memberID => $member });
-# A new connection asks for the status at once.
-sql($node, 'SELECT pg_terminate_backend(worker_pid) FROM zk_session');
+# A new connection asks for the status at once. The old worker may have found the alarm too.
+my $old_worker = sql($node, 'SELECT worker_pid FROM zk_session');
+sql($node, "SELECT pg_terminate_backend($old_worker)");
+poll_until(sub { sql($node, "SELECT worker_pid <> $old_worker AND state = 'connected' FROM zk_session") eq 't' }, $timeout) // die 'no new worker';
 trouble_becomes(qr/^etcd's database is full[^;]*$/, 'one cause');
 
 $etcd->kill_node(1);
