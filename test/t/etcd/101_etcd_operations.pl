@@ -49,17 +49,27 @@ sub answer
 
 	$etcd->compact;
 	$etcd->defrag(1);
+	$etcd->disarm;
+	ok(defined poll_until(sub { answer($node, q{SELECT zk_lock_try_acquire('new')}) =~ /^\d+$/ }), 'compacted, defragmented, disarmed: there are locks again');
+	ok(defined poll_until(sub { sql($node, q{SELECT coalesce(trouble, '') FROM zk_session}) eq '' }), 'and no trouble');
+	$waiter->quit;
+	$holder->quit;
+	$node->stop('immediate');
+	$etcd->stop;
+}
+
+# The manual ends the recovery with a write. Without it, a restart of etcd 3.4.23 executes the refused writes.
+{
+	my $etcd = coordinator(etcd => { name => 'disarmed' })->start;
+	$etcd->put('/x', 1);
+	$etcd->v3_ok('maintenance/alarm', { action => 'ACTIVATE', alarm => 'NOSPACE', memberID => $etcd->status(1)->{header}{member_id} });
+	$etcd->delete('/x');
 	like($etcd->v3('kv/put', { key => EtcdCli::b64('/refused'), value => EtcdCli::b64('x') })->{error}, qr/database space exceeded/, 'the alarm refuses a write');
 	$etcd->disarm;
 	$etcd->put('/disarmed', 1);
 	$etcd->stop_node(1);
 	$etcd->start_node(1);
 	is($etcd->get('/refused'), undef, 'after the write of the manual, a restart does not execute the refused one');
-	ok(defined poll_until(sub { answer($node, q{SELECT zk_lock_try_acquire('new')}) =~ /^\d+$/ }), 'compacted, defragmented, disarmed: there are locks again');
-	ok(defined poll_until(sub { sql($node, q{SELECT coalesce(trouble, '') FROM zk_session}) eq '' }), 'and no trouble');
-	$waiter->quit;
-	$holder->quit;
-	$node->stop('immediate');
 	$etcd->stop;
 }
 
