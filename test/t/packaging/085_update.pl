@@ -148,7 +148,7 @@ END
 SELECT zk_fence_once('kept', '2020-01-01Z', 7);
 GRANT EXECUTE ON FUNCTION zk_session(), zk_lock_chain(text, integer) TO "Dash board";
 END
-	my $has_jobs = ZkRelease::version_of($release) eq '1.2';
+	my $has_jobs = ZkRelease::version_of($release) ge '1.2';
 	sql($node, <<'END', $database) if $has_jobs;
 SELECT zk_job_schedule('kept', '@yearly', timeout => '1 h');
 CREATE VIEW my_jobs AS SELECT * FROM zk_jobs;
