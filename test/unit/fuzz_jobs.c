@@ -16,8 +16,8 @@
 #include <string.h>
 #include <strings.h>
 
-#include "backend/job/spelling.h"
-#include "backend/job/status.h"
+#include "backend/job/rules/spelling.h"
+#include "backend/job/rules/status.h"
 
 #define HEAD	10
 

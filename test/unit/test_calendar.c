@@ -11,7 +11,7 @@
  */
 #include <time.h>
 
-#include "backend/job/calendar.h"
+#include "backend/job/rules/calendar.h"
 #include "check.h"
 
 #define SECOND	ZKL_CALENDAR_SECOND

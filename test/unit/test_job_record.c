@@ -7,7 +7,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "backend/job/status.h"
+#include "backend/job/rules/status.h"
 #include "check.h"
 
 #define MINUTE	(60 * ZKL_CALENDAR_SECOND)

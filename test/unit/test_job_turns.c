@@ -7,8 +7,8 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "backend/job/calendar.h"
-#include "backend/job/turns.h"
+#include "backend/job/rules/calendar.h"
+#include "backend/job/rules/turns.h"
 #include "check.h"
 
 #define SECOND	ZKL_CALENDAR_SECOND

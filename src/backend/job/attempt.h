@@ -24,7 +24,7 @@
 #include "fmgr.h"
 
 #include "backend/holds.h"
-#include "backend/job/status.h"
+#include "backend/job/rules/status.h"
 #include "backend/job/store.h"
 #include "backend/lock/ticks.h"
 

@@ -26,7 +26,7 @@
 #include "datatype/timestamp.h"
 #include "fmgr.h"
 
-#include "backend/job/status.h"
+#include "backend/job/rules/status.h"
 #include "backend/job/store.h"
 
 /* Returns the store of the job that the first argument names. */

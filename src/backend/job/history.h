@@ -14,7 +14,7 @@
 
 #include "datatype/timestamp.h"
 
-#include "backend/job/status.h"
+#include "backend/job/rules/status.h"
 
 /* Notes a start. If the backend exits before the attempt ends, it logs the attempt as failed. */
 extern void zkl_history_start(const char *job, int64 token, TimestampTz tick, const char *caller);

@@ -13,7 +13,7 @@
 #include "executor/execdesc.h"
 #include "fmgr.h"
 
-#include "backend/job/calendar.h"
+#include "backend/job/rules/calendar.h"
 
 /*
  * Each takes the running CALL and the number of an argument. The calendar is the one that

@@ -13,7 +13,7 @@
 #include "datatype/timestamp.h"
 #include "pgtime.h"
 
-#include "backend/job/calendar.h"
+#include "backend/job/rules/calendar.h"
 
 /* Is the name "UTC" or "GMT"? */
 extern bool zkl_zone_is_utc(const char *name);

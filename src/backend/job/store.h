@@ -18,7 +18,7 @@
 #ifndef ZKL_STORE_H
 #define ZKL_STORE_H
 
-#include "backend/job/record.h"
+#include "backend/job/rules/record.h"
 #include "common/clock.h"
 #include "common/lockname.h"
 

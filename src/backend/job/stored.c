@@ -17,7 +17,7 @@
 #include "backend/args.h"
 #include "backend/functions.h"
 #include "backend/job/schedule.h"
-#include "backend/job/spelling.h"
+#include "backend/job/rules/spelling.h"
 #include "backend/job/stored.h"
 #include "backend/messages.h"
 

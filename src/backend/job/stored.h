@@ -12,7 +12,7 @@
 
 #include "datatype/timestamp.h"
 
-#include "backend/job/record.h"
+#include "backend/job/rules/record.h"
 
 /* Sets the record's schedule and zone, or raises 22023. Its first_at must be set. */
 extern void zkl_stored_set(ZklRecord *record, const char *schedule, const char *time_zone);

@@ -19,7 +19,7 @@
 
 #include "backend/functions.h"
 #include "backend/inquire.h"
-#include "backend/job/status.h"
+#include "backend/job/rules/status.h"
 #include "backend/job/store.h"
 #include "backend/job/stored.h"
 #include "backend/messages.h"

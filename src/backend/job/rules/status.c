@@ -7,7 +7,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "backend/job/status.h"
+#include "backend/job/rules/status.h"
 
 #include <inttypes.h>
 #include <stdio.h>

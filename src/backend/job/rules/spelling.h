@@ -13,7 +13,7 @@
 #ifndef ZKL_SPELLING_H
 #define ZKL_SPELLING_H
 
-#include "backend/job/cron.h"
+#include "backend/job/rules/cron.h"
 
 /*
  * Parses any string, and sets "stored" to the same schedule in the grammar of cron.c. Returns false,

@@ -16,8 +16,8 @@
 #ifndef ZKL_RECORD_H
 #define ZKL_RECORD_H
 
-#include "backend/job/calendar.h"
-#include "backend/job/turns.h"
+#include "backend/job/rules/calendar.h"
+#include "backend/job/rules/turns.h"
 
 #define ZKL_RECORD_SIZE		1024
 #define ZKL_ZONE_SIZE		49

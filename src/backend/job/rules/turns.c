@@ -9,11 +9,11 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "backend/job/turns.h"
+#include "backend/job/rules/turns.h"
 
 #include <string.h>
 
-#include "backend/job/calendar.h"
+#include "backend/job/rules/calendar.h"
 
 /* FNV-1a */
 uint32_t

@@ -14,7 +14,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "backend/job/cron.h"
+#include "backend/job/rules/cron.h"
 
 #include <string.h>
 

@@ -14,7 +14,7 @@
 #ifndef ZKL_STATUS_H
 #define ZKL_STATUS_H
 
-#include "backend/job/record.h"
+#include "backend/job/rules/record.h"
 
 typedef enum ZklEnding
 {

@@ -22,7 +22,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include "backend/job/cron.h"
+#include "backend/job/rules/cron.h"
 
 #define ZKL_CALENDAR_SECOND	INT64_C(1000000)
 #define ZKL_CALENDAR_DAY	(86400 * ZKL_CALENDAR_SECOND)

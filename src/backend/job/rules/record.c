@@ -13,7 +13,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "backend/job/record.h"
+#include "backend/job/rules/record.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -18,7 +18,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "backend/job/spelling.h"
+#include "backend/job/rules/spelling.h"
 
 #include <string.h>
 

@@ -9,7 +9,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "backend/job/calendar.h"
+#include "backend/job/rules/calendar.h"
 
 #define SPAN		(ZKL_CALENDAR_END - ZKL_CALENDAR_BEGIN)
 #define MONTHS		(INT64_C(9999) * 12)
