@@ -1,4 +1,4 @@
--- fence_column.sql - write through postgres_fdw to the table with a token column of doc/fencing.md.
+-- fence_column.sql - write through postgres_fdw to the table with a token column of doc/fencing-rules.md.
 --
 -- postgres_fdw uses REPEATABLE READ remotely, so the newer of two conflicting writers may get 40001.
 

@@ -12,7 +12,7 @@ use Test::More;
 use ZkTest;
 
 # name => text of all examples; each must be used below
-my $doc = slurp_file(dirname(__FILE__) . '/../../../doc/fencing.md');
+my $doc = join '', map { slurp_file(dirname(__FILE__) . "/../../../doc/$_.md") } qw(fencing fencing-rules);
 my (%example, %used);
 $example{$1} = $2 while $doc =~ /^```\w+ ([\w-]+)\n(.*?)^```$/msg;
 my $blocks = () = $doc =~ /^```\w/mg;

@@ -1,5 +1,5 @@
 # Each way to write to a guarded table, and which guard sees it: the table "Which statements"
-# in doc/fencing.md, cell by cell. "yes": without a token the write is refused; "no": it goes
+# in doc/fencing-rules.md, cell by cell. "yes": without a token the write is refused; "no": it goes
 # through, which is as documented as the rest.
 #
 # Either coordinator will do.

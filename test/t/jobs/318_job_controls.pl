@@ -10,7 +10,7 @@ use ZkJobs qw(start_ledger link_ledger);
 use ZkSchedules qw(job_server tick schedule_hourly run_due job job_becomes answer record_path);
 use ZkTest;
 
-my %block = slurp_file('doc/scheduled-jobs.md') =~ /^```sql ([\w-]+)\n(.*?)^```$/msg;
+my %block = slurp_file('doc/job-rules.md') =~ /^```sql ([\w-]+)\n(.*?)^```$/msg;
 my $zk = coordinator(tick => 2000)->start;
 my ($node_a, $node_b) = map { job_server($_, $zk) } qw(a b);
 my $ledger = start_ledger('CREATE TABLE work (job text, tick timestamptz)', 'timezone = UTC');
