@@ -219,8 +219,8 @@ typedef struct ZklNote
 								 * the latest write */
 	int64_t		written_at;		/* READ: ms since 1970 by the coordinator's
 								 * clock; 0 = it does not say */
-	int			total;			/* READ, TICK: so many notes of this kind
-								 * there are */
+	int			total;			/* READ of a TICK that does not exist: the
+								 * number of notes of this kind */
 	int			len;
 	char		data[ZKL_NOTE_SIZE];
 } ZklNote;
@@ -250,6 +250,9 @@ typedef enum ZklQuestionKind
 	 * asked is in it. With "may_be_stale" it takes one request, and can lack
 	 * the writes of other servers since the last heartbeat. It then has no
 	 * total, and its version tells only whether it exists.
+	 *
+	 * Counting is slow on etcd. If "enough" is positive, the total can be up
+	 * to ten seconds old, provided that it is at least that number.
 	 */
 	ZKL_QUESTION_READ_NOTE,
 
@@ -325,6 +328,7 @@ typedef struct ZklQuestion
 								 * version, len and data as well */
 	char		cursor[ZKL_CURSOR_SIZE];	/* LIST_LOCKS, LIST_JOBS */
 	bool		may_be_stale;	/* READ_NOTE */
+	int			enough;			/* READ_NOTE */
 } ZklQuestion;
 
 /* Sets the folder that has the notes of a kind. */
@@ -618,7 +622,7 @@ typedef struct ZklCoordinatorOps
  * with the same sizes, in case that the number was forgotten.
  * ------------------------------------------------------------------------
  */
-#define ZKL_LIBRARY_NUMBER	8
+#define ZKL_LIBRARY_NUMBER	9
 #define ZKL_LIBRARY_SIZES \
 	{ \
 		sizeof(ZklCoordinatorOps), sizeof(ZklTarget), sizeof(ZklHost), sizeof(ZklWant), \

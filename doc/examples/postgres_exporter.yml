@@ -97,10 +97,11 @@ zklock_job_error:
     - target_behind: {usage: GAUGE, description: "1 if it says that a target lacks a finished tick"}
 
 # Jobs without a target. For those with one, see postgres_exporter_target.yml.
+# The default of max_rows would omit the jobs beyond 1,000.
 zklock_jobs:
   query: |
     SELECT name, extract(epoch FROM now() - coalesce(last_tick, 'epoch')) AS tick_age_seconds
-    FROM zk_cluster_jobs() WHERE last_tick IS NOT NULL OR unfinished_tick < now() - interval '1 hour'
+    FROM zk_cluster_jobs(max_rows => 100000) WHERE last_tick IS NOT NULL OR unfinished_tick < now() - interval '1 hour'
   metrics:
     - name: {usage: LABEL, description: "Name of the job"}
     - tick_age_seconds: {usage: GAUGE, description: "Age of the last tick that was done; since 1970 if the first one is still unfinished after an hour"}

@@ -9,6 +9,9 @@
  *
  * A note's version is the key's mod_revision, which no other write will ever have.
  *
+ * etcd visits every key that it counts. Only the creator of a note needs the total, so a read counts
+ * only if the note does not exist, and not if a recent count is enough for its caller.
+ *
  * Keys of slots move to each new lease of the session. WAITS do not: they are written so
  * often that the next write moves them, and until then the old lease is good for another
  * half of the timeout at least.
@@ -21,6 +24,9 @@
 #include <string.h>
 
 #include "etcd/internal.h"
+
+/* How long a count can be reused; see ZKL_QUESTION_READ_NOTE. */
+#define TOTAL_LIFETIME	ZKL_MS(10000)
 
 static void on_read(Etcd *etcd, Call *call, const Answer *answer, ZklTime now);
 static void on_written(Etcd *etcd, Call *call, const Answer *answer, ZklTime now);
@@ -36,16 +42,28 @@ note_key(const Etcd *etcd, const ZklQuestion *question, char buf[ZKL_NOTE_PATH_S
 		zkl_path_of_note(buf, etcd->target.root, note->kind, question->name);
 }
 
+static bool
+needs_count(const Etcd *etcd, const ZklQuestion *question, ZklTime now)
+{
+	ZklNoteKind kind = question->note.kind;
+
+	if (kind == ZKL_NOTE_WAITS || question->may_be_stale)
+		return false;
+	return question->enough <= 0 || etcd->note_total[kind] < question->enough || now >= etcd->note_total_until[kind];
+}
+
 static EtcdTxn *
-read_txn(Etcd *etcd, const ZklQuestion *question)
+read_txn(Etcd *etcd, const ZklQuestion *question, ZklTime now)
 {
 	EtcdTxn    *txn = etcd_txn_new(&etcd->arena);
 	char		key[ZKL_NOTE_PATH_SIZE];
 
 	note_key(etcd, question, key);
 	(void) etcd_get(&etcd->arena, txn, ETCD_THEN, key);
-	if (question->note.kind != ZKL_NOTE_WAITS && !question->may_be_stale)
+	if (needs_count(etcd, question, now))
 	{
+		etcd_compare(&etcd->arena, txn, ETCD_CREATED, key, 0);
+		(void) etcd_get(&etcd->arena, txn, ETCD_ELSE, key);
 		zkl_folder_of_notes(key, etcd->target.root, question->note.kind);
 		strcat(key, "/");
 		etcd_get_all(&etcd->arena, txn, ETCD_THEN, key)->count_only = true;
@@ -95,7 +113,7 @@ etcd_note_send(Etcd *etcd, int place, ZklTime now)
 	call->place = place;
 	call->turn = ++asked->turn;
 	asked->begun = true;
-	etcd_call_txn(etcd, call, reads ? read_txn(etcd, question) : write_txn(etcd, question), now);
+	etcd_call_txn(etcd, call, reads ? read_txn(etcd, question, now) : write_txn(etcd, question), now);
 }
 
 /* ------------------------------------------------------------------------
@@ -139,7 +157,11 @@ on_read(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 	}
 	range = etcd_part_range(txn, 1);
 	if (range != NULL)
-		note->total = (int) Min(range->count, INT32_MAX);
+	{
+		etcd->note_total[note->kind] = (int) Min(range->count, INT32_MAX);
+		etcd->note_total_until[note->kind] = now + TOTAL_LIFETIME;
+	}
+	note->total = etcd->note_total[note->kind];
 	etcd_asked_answer(etcd, call->place, said, ZKL_ANSWER_OK, "");
 }
 
@@ -155,5 +177,7 @@ on_written(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 	said = new_answer(etcd, asked);
 	if (txn->succeeded && asked->question.note.len > 0)
 		said->note.version = txn->header->revision;
+	if (asked->question.note.len == 0)
+		etcd->note_total_until[said->note.kind] = 0;
 	etcd_asked_answer(etcd, call->place, said, txn->succeeded ? ZKL_ANSWER_OK : ZKL_ANSWER_CHANGED, "");
 }

@@ -67,12 +67,15 @@ extern void zkl_quota_init(ZklAllowance *allowances, ZklJobCount *jobs, pg_atomi
  */
 extern int	zkl_quota_take_entry(bool patient);
 
+/* Raises 53400 if the coordinator, which has "total" tick records, has no room for another. */
+extern void zkl_quota_check_jobs(int total);
+
 /*
- * For a backend that is about to add the name of a job, of which there are so many: charge
+ * For a backend that is about to add the name of a job: charge
  * it to the role that connected, or an error when that is too many. And when it was not
  * added after all, or was removed: this role can add another one.
  */
-extern void zkl_quota_take_job(int total);
+extern void zkl_quota_take_job(void);
 extern void zkl_quota_return_job(Oid role);
 
 /*

@@ -11,6 +11,7 @@
 # any, else a move if a transaction in it puts keys to another lease, else a read. "answers" is the
 # same word on the frame with which the answer to that begins, and "event" is true on one with a
 # change that a watch has seen. Whatever is no HTTP/2 passes as one frame without any of these.
+# "counted" is the number of keys that a transaction has counted without returning them.
 #
 # Only what a proxy needs is understood: the names of the calls, which HPACK (RFC 7541) may have
 # compressed, and the outlines of the requests. last_stream() is the newest stream of the client's.
@@ -173,6 +174,7 @@ sub server
 				while (defined(my $message = _message(\$stream->{told})))
 				{
 					$seen->{event} = 1 if $stream->{call} =~ m{/Watch$} && exists _fields($message)->{11};
+					$seen->{counted} += _counted($message) if $stream->{call} =~ m{/Txn$};
 				}
 			}
 			if ($stream->{error})
@@ -238,6 +240,18 @@ sub _txn
 		}
 	}
 	return \%does;
+}
+
+# TxnResponse: 3 responses; ResponseOp: 1 response_range; RangeResponse: 2 kvs, 4 count.
+sub _counted
+{
+	my ($message) = @_;
+	my $keys = 0;
+	foreach my $range (map { _fields($_) } map { @{ _fields($_)->{1} // [] } } @{ _fields($message)->{3} // [] })
+	{
+		$keys += $range->{4}[0] if $range->{4} && !$range->{2};
+	}
+	return $keys;
 }
 
 # The fields of a protobuf message by their numbers, with all values of each. What cannot be

@@ -44,6 +44,7 @@
 #	NAME delay_answers MS	the same for what the server sends only
 #	NAME round_trips		"ok N", and count from 0 again: the longest chain of requests and answers in
 #							which each was sent after the one before had arrived; needs a delay
+#	NAME counted			"ok N", and count from 0 again: the keys that etcd has only counted
 #	NAME freeze_at OP		freeze when the next request of type OP comes, which is lost (etcd only)
 #	NAME hold_at OP			the same, but pass lets that request go on
 #	NAME goodbye			tell all clients that no more calls are taken than they have made (GOAWAY, etcd
@@ -622,6 +623,7 @@ sub etcd_server_bytes
 			return '';
 		}
 		$route->{fired}++ if $frame->{failed};
+		$route->{counted} += $frame->{counted} // 0;
 		next
 		  if $route->{mode} eq 'drop_replies'
 		  || ($route->{mode} eq 'only_handshakes' && $frame->{stream})
@@ -718,6 +720,10 @@ sub command
 	{
 		return 'error how many ms?' unless ($op // '') =~ /^\d+$/;
 		$route->{delay} = [ $op / 1000, $verb eq 'delay' ? $op / 1000 : 0 ];
+	}
+	elsif ($verb eq 'counted')
+	{
+		return 'ok ' . (delete $route->{counted} // 0);
 	}
 	elsif ($verb eq 'round_trips')
 	{

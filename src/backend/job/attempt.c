@@ -136,7 +136,8 @@ bool
 zkl_attempt_claim(ZklAttempt *attempt)
 {
 	attempt->claim = zkl_tick_claim_as_holder(attempt->store.name, attempt->token, attempt->plan.tick,
-											  attempt->mode == ZKL_JOB_RETRY);
+											  attempt->mode == ZKL_JOB_RETRY,
+											  zkl_record_is_scheduled(&attempt->store.record));
 	if (attempt->claim == NULL)
 	{
 		zkl_attempt_end(attempt, ZKL_ENDING_VOID, NULL);

@@ -89,8 +89,12 @@ static void
 read_record(ZklStore *store, bool may_be_stale)
 {
 	ZklQuestion question = {.kind = ZKL_QUESTION_READ_NOTE, .may_be_stale = may_be_stale};
-	ZklDesk    *answer = query(store, &question);
+	ZklDesk    *answer;
 
+	/* Only an operator creates a record beyond this number. */
+	if (store->use != ZKL_STORE_OPERATOR)
+		question.enough = MAX_WITHOUT_SCHEDULE;
+	answer = query(store, &question);
 	if (answer == NULL || answer->result != ZKL_ANSWER_OK)
 	{
 		fail(store, answer);

@@ -68,8 +68,11 @@ typedef struct Job
 	char		name[ZKL_NAME_MAX + 1]; /* UTF-8 */
 	bool		operated;		/* an operator asks: he has a desk of his own */
 	bool		may_be_stale;	/* it is only read, with one request */
+	bool		read_only;		/* the caller will not create it */
+	bool		scheduled;		/* an operator has added the name, so it is
+								 * not charged to the role */
 	int64		version;		/* 0 = there is none */
-	int			total;			/* so many jobs have one */
+	int			total;			/* if there is none: so many jobs have one */
 	int			len;
 	char		data[ZKL_NOTE_SIZE];
 	bool		understood;
@@ -93,7 +96,6 @@ static int	nclaims = 0;
 static int	max_claims = 0;
 
 ZKL_SQL_FUNCTION(zkl_tick_last);
-ZKL_SQL_FUNCTION(zkl_tick_reset);
 
 /* ------------------------------------------------------------------------
  * The note
@@ -122,7 +124,7 @@ ask(const Job *job, ZklQuestion *question)
 static void
 read_job(Job *job)
 {
-	ZklQuestion question = {.kind = ZKL_QUESTION_READ_NOTE, .may_be_stale = job->may_be_stale};
+	ZklQuestion question = {.kind = ZKL_QUESTION_READ_NOTE, .may_be_stale = job->may_be_stale, .enough = job->read_only ? 1 : 0};
 	ZklDesk    *answer = ask(job, &question);
 
 	if (answer->result != ZKL_ANSWER_OK)
@@ -175,6 +177,7 @@ write_job(Job *job, const ZklTicks *ticks)
 {
 	ZklQuestion question = {.kind = ZKL_QUESTION_WRITE_NOTE};
 	bool		adds = ticks != NULL && job->version == 0;
+	bool		charged = adds && !job->scheduled;
 	ZklDesk    *answer;
 	bool		written;
 
@@ -182,7 +185,9 @@ write_job(Job *job, const ZklTicks *ticks)
 	if (ticks != NULL)
 		question.note.len = (int) zkl_ticks_write(ticks, question.note.data);
 	if (adds)
-		zkl_quota_take_job(job->total);
+		zkl_quota_check_jobs(job->total);
+	if (charged)
+		zkl_quota_take_job();
 	answer = ask(job, &question);
 	written = answer->result == ZKL_ANSWER_OK;
 	if (!written)
@@ -190,7 +195,7 @@ write_job(Job *job, const ZklTicks *ticks)
 		read_job(job);
 		written = note_is(job, ticks != NULL ? question.note.data : NULL, question.note.len);
 	}
-	if (adds && !written)
+	if (charged && !written)
 		zkl_quota_return_job(GetSessionUserId());
 	if (!written && answer->result != ZKL_ANSWER_CHANGED)
 		raise_refused(job, answer);
@@ -622,6 +627,7 @@ zkl_tick_last(PG_FUNCTION_ARGS)
 
 	zkl_refuse_wrong_process();
 	zkl_name_argument(fcinfo, job->name);
+	job->read_only = true;
 	read_job(job);
 	refuse_what_is_not_understood(job);
 	if (!job->ticks.has_over)
@@ -667,9 +673,8 @@ return_allowance(const ZklNodeData *by)
 		zkl_quota_return_job(role);
 }
 
-/* zk_tick_reset(name text, tick timestamptz) returns void */
-Datum
-zkl_tick_reset(PG_FUNCTION_ARGS)
+void
+zkl_tick_reset_call(FunctionCallInfo fcinfo, bool (*is_scheduled) (const char *name))
 {
 	Job		   *job = palloc0(sizeof(Job));
 	TimestampTz tick = PG_ARGISNULL(1) ? 0 : zkl_tick_argument(fcinfo, 1);
@@ -679,12 +684,14 @@ zkl_tick_reset(PG_FUNCTION_ARGS)
 	zkl_refuse_wrong_process();
 	zkl_name_argument(fcinfo, job->name);
 	job->operated = true;
+	job->read_only = PG_ARGISNULL(1);
 	read_job(job);
 	if (!PG_ARGISNULL(1))
 	{
 		bool		creates = job->version == 0;
 
 		refuse_future(job, tick);
+		job->scheduled = creates && !superuser_arg(GetSessionUserId()) && is_scheduled(job->name);
 		make_id(ticks.claim);
 		sign(&ticks);
 		reset_job(job, &ticks);
@@ -699,7 +706,6 @@ zkl_tick_reset(PG_FUNCTION_ARGS)
 		reset_job(job, NULL);
 		return_allowance(&by);
 	}
-	PG_RETURN_VOID();
 }
 
 /* ------------------------------------------------------------------------
@@ -711,6 +717,7 @@ static void
 read_progress(Job *job, const char *name, TimestampTz *last, TimestampTz *unfinished)
 {
 	strlcpy(job->name, name, sizeof(job->name));
+	job->read_only = true;
 	read_job(job);
 	*last = job->understood && job->ticks.has_over ? job->ticks.over - ZKL_EPOCHS_APART : DT_NOBEGIN;
 	*unfinished = job->understood && job->ticks.has_unfinished ? job->ticks.unfinished - ZKL_EPOCHS_APART : DT_NOBEGIN;
@@ -734,7 +741,7 @@ zkl_tick_progress_for_operator(const char *name, TimestampTz *last, TimestampTz 
 }
 
 ZklTickClaim *
-zkl_tick_claim_as_holder(const char *name, int64 token, TimestampTz tick, bool retry)
+zkl_tick_claim_as_holder(const char *name, int64 token, TimestampTz tick, bool retry, bool scheduled)
 {
 	Attempt    *attempt = palloc0(sizeof(Attempt));
 	Claim	   *claim = &attempt->claim;
@@ -745,6 +752,7 @@ zkl_tick_claim_as_holder(const char *name, int64 token, TimestampTz tick, bool r
 	claim->retry = retry;
 	make_id(claim->id);
 	attempt->gives_up = true;
+	attempt->job.scheduled = scheduled;
 	strlcpy(attempt->job.name, name, sizeof(attempt->job.name));
 	read_job(&attempt->job);
 	refuse_future(&attempt->job, tick);

@@ -13,6 +13,7 @@
 #define ZKL_BACKEND_TICKS_H
 
 #include "datatype/timestamp.h"
+#include "fmgr.h"
 
 typedef struct Claim ZklTickClaim;
 
@@ -28,8 +29,13 @@ extern void zkl_tick_progress_for_operator(const char *name, TimestampTz *last, 
 /*
  * Claims a tick under the lock that this backend holds with "token". An earlier unfinished tick
  * is given up, without counting as over. Returns the palloc'd claim, or NULL if the tick is over.
+ * The name of a job that is "scheduled" does not count against the role's limit of new names.
  */
-extern ZklTickClaim *zkl_tick_claim_as_holder(const char *name, int64 token, TimestampTz tick, bool retry);
+extern ZklTickClaim *zkl_tick_claim_as_holder(const char *name, int64 token, TimestampTz tick, bool retry,
+											  bool scheduled);
+
+/* Does the work of zk_tick_reset. Before it creates a record, it asks whether the job is scheduled. */
+extern void zkl_tick_reset_call(FunctionCallInfo fcinfo, bool (*is_scheduled) (const char *name));
 
 /*
  * Records the tick as done, unless a claim without retry has done so. Its work must be committed.
