@@ -290,10 +290,17 @@ adopt_entry(int entryno, bool session_goes_on)
 	ZklEntry   *entry = &zkl_shared->entries[entryno];
 	Request    *request = &zkl_worker.requests[entryno];
 	ZklPhase	phase = pg_atomic_read_u32(&entry->phase);
-	uint32		flags = pg_atomic_read_u32(&entry->flags);
 	uint32		generation = zkl_word_generation(pg_atomic_read_u64(&zkl_shared->lease));
 	bool		held = phase == ZKL_PHASE_HELD;
+	uint32		flags;
 	ZklWant		want;
+
+	/*
+	 * A backend may just have filled the entry. Without the barrier, we could
+	 * see its new phase with the fields of its previous use.
+	 */
+	pg_read_barrier();
+	flags = pg_atomic_read_u32(&entry->flags);
 
 	if (held && (!session_goes_on || entry->generation != generation))
 	{
