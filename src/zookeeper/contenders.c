@@ -510,10 +510,16 @@ read_own_data(Zk *zk, int i, const ZklOp *op)
 		return;
 	if (zkl_nodedata_read(op->text, op->len, &said))
 	{
-		if (said.breaker[0] == '\0')
-			return;
-		event = zk_slot_event(zk, ZKL_EVENT_ASKED_BACK, i);
-		snprintf(event->text, sizeof(event->text), "%s", said.breaker);
+		if (said.breaker[0] != '\0')
+		{
+			event = zk_slot_event(zk, ZKL_EVENT_ASKED_BACK, i);
+			snprintf(event->text, sizeof(event->text), "%s", said.breaker);
+		}
+		else if (ZKL_MS((ZklTime) said.timeout) < zk->survivor->longest_timeout)
+		{
+			/* a handshake has raised the timeout since the node was created */
+			zk_describe_again(zk, i, op->version, zkl_now());
+		}
 		return;
 	}
 	if (op->len == (int) strlen(ZKL_REVOKE_BYTES) &&

@@ -156,7 +156,8 @@ typedef struct Suspect
 typedef struct Survivor
 {
 	int64_t		session;		/* 0 = none */
-	ZklTime		timeout;		/* negotiated */
+	ZklTime		timeout;		/* the shortest that was granted to it */
+	ZklTime		longest_timeout;	/* and the longest */
 	unsigned char password[ZKL_PASSWORD_SIZE];
 	uint64_t	incarnation;	/* of the shared memory whose slots it belongs
 								 * to; another's, or 0: it has to be closed */
@@ -283,6 +284,8 @@ struct ZklCoordinator
 
 	/* session.c: the lease */
 	ZklLease	lease;
+	ZklTime		granted_timeout;	/* by the latest handshake */
+	ZklTime		last_sent;		/* stamp of the latest heartbeat or handshake */
 	ZklTime		next_heartbeat;
 	ZklTime		refused_since;	/* so long none was permitted; 0 = they are */
 	bool		mark_wanted;	/* a heartbeat at once */

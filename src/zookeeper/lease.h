@@ -1,69 +1,52 @@
 /*-------------------------------------------------------------------------
  *
  * lease.h
- *	  The lease rule: until when may a backend believe in its locks?
+ *	  The lease on ZooKeeper: until when a backend can rely on its locks.
  *
- * The leader of the ensemble may expire our ZooKeeper session T after it last
- * heard of us, and it hears of us late: a follower reports its clients only in
- * its answers to the leader's ping, every half tick. So a heartbeat that was
- * acknowledged proves less than "sent + T". What it proves is
+ * Terms
  *
- *		deadline = sent + T - (tick/2 + h + r + epsilon)
+ * A heartbeat is a write. Its stamp is a time at or before it was sent. Reads,
+ * pings and sync prove nothing, because a node that has lost its leader still
+ * answers them. T is the smallest timeout that was ever granted to the session.
+ * Epsilon is the allowance for clock rates; see common/slew.h.
  *
- * where T is the negotiated timeout, tick the servers' tickTime (unknown: T/4
- * stands for tick/2, since a server grants no less than two ticks), h the
- * largest gap between heartbeats sent in the last T, r the slowest answer in
- * that time, and epsilon = max(500 ms, T/10) and more for clocks whose rates differ
- * (common/slew.h) and for timers that are late. Only
- * acknowledged writes count; pings, reads and sync were answered by cut off
- * servers for up to 11 s after the lock had been given away.
+ * The problem
  *
- * Why the sum: two heartbeats that were sent h apart arrive up to h + r apart,
- * whatever is slow. If nothing arrived between two of the leader's pings, the
- * touch that it heard last was from before the first of them, and the heartbeat
- * that we count from may have come just before the next: tick/2 more. In the
- * same way a leader that stops may do so for h + r before a heartbeat is late
- * enough to tell, and then its ping is that much later than tick/2. Half a tick
- * and h do not cover each other: with max(h, tick/2) in place of the sum the
- * model in test/unit/test_lease.c finds deadlines that are seconds too late.
+ * The leader can expire a session T after it last "touched" it. A handshake
+ * touches the session, but a write through a follower does not. The follower
+ * only reports its clients in its reply to the leader's ping, which is sent
+ * every half tick. An answered heartbeat therefore proves no touch by itself.
  *
- * One lease, second by second (T = 10 s, tick unknown, h = 0.625 s, r = 10 ms):
+ * The rule
  *
- *	 -0.625	the heartbeat before was sent
- *	  0.000	heartbeat A is stamped and sent
- *	  0.010	A is acknowledged: margin = 2.5 + 0.625 + 0.01 + 1 = 4.135 s,
- *			deadline = 0 + 10 - 4.135 = 5.865
- *	  0.620	the network is cut
- *	  0.625	heartbeat B is stamped and sent, C at 1.25, and so on into the void
- *	  3.125	B has waited for T/4: the worker shuts its socket down and tries
- *			the next server; nothing answers
- *	  5.615	from here on no transaction passes PRE_COMMIT
- *			(zklock.commit_margin = 250 ms)
- *	  5.865	deadline: running transactions are cancelled
- *	  6.865	the earliest moment at which the leader may expire us: all it need
- *			have heard when A was acknowledged is a touch from -3.135, and T
- *			later is here; what is left to the deadline is epsilon
- *	 10.000+	the usual case: expired, and the next contender holds
+ * Let before(t) be the stamp of the latest heartbeat on this connection that
+ * was answered before t, or else the stamp of the handshake. When heartbeat A
+ * is answered, follow this chain:
  *
- * Heartbeats are T/16 apart, or half a tick if that is less: h shortens the
- * lease, and a black hole is noticed T/4 after the first that falls into it.
+ *		D = before(A)
+ *		C = before(D)
+ *		B = before(min(C, D - period) - tick/2)
+ *		deadline = B + T - epsilon
  *
- * Stall guard: an answer that took longer than T/4 does not extend the lease,
- * nor does any other until one with a normal time that was sent after the late
- * one had arrived. A leader that wakes from a pause expires healthy ZooKeeper
- * sessions the moment it resumes, and it has not pinged anybody meanwhile: a
- * heartbeat sent just before it resumed is answered quickly and proves nothing.
- * (In r such an answer counts as T/4, so that one stall does not shorten the
- * lease to nothing for as long as it is remembered.)
+ * The follower had B half a tick before C was sent. So when the leader
+ * committed C, a ping that would report B was due, even if the leader had
+ * paused. That ping preceded D's commit on the link to the follower, and so the
+ * reply to it preceded A on the link to the leader. The leader has committed A,
+ * so it has touched the session since B. No delay on any link changes this
+ * order. test/model/zookeeper_chain.pml checks the argument.
  *
- * A handshake counts as a heartbeat sent, since the leader touches the
- * ZooKeeper session when it makes or validates it. Gaps are counted from it:
- * what was sent on an earlier connection may not have arrived. It never extends
- * the deadline by itself.
+ * The term "D - period" lets the ping be one heartbeat period late. It matters
+ * only if D follows C more closely, as when a backend asks for a heartbeat.
  *
- * Pure: all times are arguments, in microseconds of one monotonic clock that
- * also runs while the machine is suspended (CLOCK_BOOTTIME). No includes but our own,
- * as in lockname.h.
+ * T never rises within a session. A new leader starts every session with the
+ * timeout that it was created with, whatever a later handshake has granted.
+ *
+ * Example: T = 10 s, and the tick is unknown, so T/4 stands for tick/2. The
+ * period is T/32. With quick answers, B is 11 periods before A. The lease then
+ * ends 5.56 s after A was sent, and has 5.25 s left when the next one is due.
+ *
+ * This module is pure. All times are arguments, in microseconds of a monotonic
+ * clock that also runs while the machine is suspended.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -76,43 +59,45 @@
 
 #include "common/slew.h"
 
-/* Heartbeats remembered: the period is at most T/16, so 64 usually cover T many
- * times over. If more were sent in T, the closest neighbours are folded into
- * one: h may then come out larger than it was, but not above T/30 by that. */
-#define ZKL_LEASE_SENT_MAX	64
+/*
+ * Any three remembered heartbeats span more than T / ZKL_LEASE_RESOLUTION, so a
+ * full history spans more than T. Older heartbeats prove nothing.
+ */
+#define ZKL_LEASE_RESOLUTION	64
+#define ZKL_LEASE_HISTORY		(2 * ZKL_LEASE_RESOLUTION + 2)
+
+typedef struct ZklHeartbeat
+{
+	ZklTime		sent;
+	ZklTime		answered;
+} ZklHeartbeat;
 
 typedef struct ZklLease
 {
-	ZklTime		timeout;		/* T, negotiated; 0 = no ZooKeeper session */
+	ZklTime		timeout;		/* T; 0 = no ZooKeeper session */
 	ZklTime		tick;			/* servers' tickTime; 0 = unknown */
 	int			slew;			/* of our own clock, ppm; see common/slew.h */
 	ZklTime		deadline;		/* 0 = nothing proven yet */
 
-	/* when the latest heartbeats, or the handshake, were sent; oldest first */
-	ZklTime		sent[ZKL_LEASE_SENT_MAX];
-	int			nsent;
-
-	/* the slowest answer since then, and in the period of T before that */
-	ZklTime		slowest;
-	ZklTime		slowest_since;
-	ZklTime		slowest_before;
-
-	/* an acknowledgement may extend only if it was sent after this */
-	ZklTime		stalled_until;
+	/* The current connection, and its answered heartbeats, oldest first. */
+	ZklTime		handshake;		/* its stamp; 0 = no connection yet */
+	ZklHeartbeat history[ZKL_LEASE_HISTORY];
+	int			nhistory;
 } ZklLease;
 
-/* Derived times: one function each, all from T and tick. */
-extern ZklTime zkl_lease_half_tick(ZklTime timeout, ZklTime tick);	/* tick/2, or T/4 */
-extern ZklTime zkl_lease_period(ZklTime timeout, ZklTime tick); /* between heartbeats:
-																 * min(T/16, half tick) */
-extern ZklTime zkl_lease_stall(ZklTime timeout);	/* T/4: late, or black
-													 * hole */
+/* Returns tick/2. If the tick is unknown, returns T/4: a session lasts at least two ticks. */
+extern ZklTime zkl_lease_half_tick(ZklTime timeout, ZklTime tick);
 
-/*
- * A new ZooKeeper session: nothing is proven, nothing was sent. Follow it by
- * zkl_lease_sent() with a time at or before the handshake, else the time from
- * there to the first heartbeat is a gap that nobody sees.
- */
+/* Returns the time between heartbeats: T/32, or half a tick if that is less. */
+extern ZklTime zkl_lease_period(ZklTime timeout, ZklTime tick);
+
+/* Returns T/4, after which the worker leaves a silent node. The deadline does not depend on it. */
+extern ZklTime zkl_lease_stall(ZklTime timeout);
+
+/* Returns about how long the lease lasts after a heartbeat, if all answers are quick. */
+extern ZklTime zkl_lease_usual_length(const ZklLease *lease);
+
+/* Begins a session. Nothing is proven until zkl_lease_connected() and zkl_lease_acked() follow. */
 extern void zkl_lease_start(ZklLease *lease, ZklTime timeout, ZklTime tick);
 
 /* How much our own clock is off its rate: counts for deadlines from now on. */
@@ -122,30 +107,16 @@ extern void zkl_lease_set_slew(ZklLease *lease, int slew);
 extern void zkl_lease_end(ZklLease *lease);
 
 /*
- * The same ZooKeeper session is connected again. "handshake" is a time at or
- * before the handshake was sent. A smaller timeout than before lowers the
- * deadline to handshake + T - margin; a larger one raises nothing. Without a
- * ZooKeeper session (or with a timeout that is none) it ends the lease.
+ * Begins a connection, whose handshake has the stamp "handshake" and was granted "timeout". This can
+ * lower T and the deadline, and never raises either. Without a session or a timeout, it ends the lease.
  */
-extern void zkl_lease_reconnected(ZklLease *lease, ZklTime timeout, ZklTime handshake);
-
-/* A heartbeat was handed to the library: "now" is its stamp, from before. Another write
- * may count as one, but must be announced here too, and before its answer can come. */
-extern void zkl_lease_sent(ZklLease *lease, ZklTime now);
+extern void zkl_lease_connected(ZklLease *lease, ZklTime timeout, ZklTime handshake);
 
 /*
- * The heartbeat that was stamped "sent" was acknowledged at "now". Returns
- * true when the deadline moved. Call only when every held node was seen again
- * on this connection. One that was sent before the last handshake, or was never
- * announced, extends nothing.
+ * Records that the heartbeat with the stamp "sent" was answered on the current connection, at or before
+ * "now". Returns true if the deadline has moved. The caller must have seen every held node on this
+ * connection. It may leave heartbeats out, which can only shorten the lease.
  */
 extern bool zkl_lease_acked(ZklLease *lease, ZklTime sent, ZklTime now);
-
-/* The largest gap that ended in the T before "now": from a heartbeat that was
- * sent then back to the one before it, though that may be older. */
-extern ZklTime zkl_lease_gap(const ZklLease *lease, ZklTime now);
-
-/* half tick + h + r + epsilon, for the rule above. */
-extern ZklTime zkl_lease_margin(const ZklLease *lease, ZklTime now);
 
 #endif							/* ZKL_LEASE_H */

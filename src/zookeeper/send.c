@@ -392,11 +392,11 @@ fresh_uuid(char uuid[ZKL_UUID_SIZE])
 	return true;
 }
 
-/* The data of a slot's node; returns its length. */
+/* The data of a slot's node; returns its length. A leader may keep the node for the longest timeout. */
 static int
 describe(const Zk *zk, int i, char json[ZKL_NODEDATA_SIZE])
 {
-	ZklNodeData owner = zkl_owner(&zk->slots[i].want, zk->target.server_name, zk->lease.timeout);
+	ZklNodeData owner = zkl_owner(&zk->slots[i].want, zk->target.server_name, zk->survivor->longest_timeout);
 
 	return (int) zkl_nodedata_write(&owner, json);
 }

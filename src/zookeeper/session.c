@@ -26,7 +26,6 @@ static void on_root(Zk *zk, ZklOp *op, ZklTime now);
 static void on_member(Zk *zk, ZklOp *op, ZklTime now);
 static void on_heartbeat(Zk *zk, ZklOp *op, ZklTime now);
 static void watch_for_black_hole(Zk *zk, ZklTime now);
-static void close_gap(Zk *zk, ZklTime now);
 static void look_up_hosts(Zk *zk, ZklTime now);
 static void look_at_sockets(Zk *zk, ZklTime now);
 static void open_client(Zk *zk, ZklTime now);
@@ -155,7 +154,6 @@ zk_connection_advance(Zk *zk, ZklTime now)
 		zk_session_to_end(zk, "The previous worker was about to close the session.");
 	advance_client(zk, now);
 	watch_for_black_hole(zk, now);
-	close_gap(zk, now);
 }
 
 /* ------------------------------------------------------------------------
@@ -179,7 +177,7 @@ remember_session(Zk *zk, int64_t session)
 	if (session == 0)
 		return;
 	zkl_client_password(zk->client, survivor->password);
-	survivor->timeout = zk->lease.timeout;
+	survivor->timeout = survivor->longest_timeout = zk->lease.timeout;
 	survivor->incarnation = zk->target.incarnation;
 	survivor->member_version = -1;
 	survivor->ending = false;
@@ -451,7 +449,7 @@ begin_session(Zk *zk, int64_t session, ZklTime timeout, ZklTime now)
 	zk->answered_at = zk->written_at = now;
 	zkl_lease_start(&zk->lease, timeout, zk->target.tick);
 	zkl_lease_set_slew(&zk->lease, zkl_slew_read());
-	zkl_lease_sent(&zk->lease, zk->handshake_bound);
+	zkl_lease_connected(&zk->lease, timeout, zk->handshake_bound);
 	remember_session(zk, session);
 	name_member(zk);
 	zk->member_known = false;
@@ -488,9 +486,14 @@ static void
 resume_session(Zk *zk, ZklTime timeout)
 {
 	zk->resumed = true;
-	zkl_lease_reconnected(&zk->lease, timeout, zk->handshake_bound);
+	zkl_lease_connected(&zk->lease, timeout, zk->handshake_bound);
 	acknowledge(zk);
-	zk->survivor->timeout = timeout;
+	zk->survivor->timeout = zk->lease.timeout;
+	zk->survivor->longest_timeout = Max(zk->survivor->longest_timeout, timeout);
+	if (timeout != zk->granted_timeout && timeout > zk->lease.timeout)
+		zk_log(zk, "A new leader can fall back to an earlier timeout of the session. The longer timeout applies from the next session on, such as after a restart of PostgreSQL.",
+			   "zklock: ZooKeeper granted a timeout of %ld ms, but session 0x%" PRIx64 " keeps its timeout of %ld ms",
+			   (long) (timeout / 1000), zk->session, (long) (zk->lease.timeout / 1000));
 }
 
 static void
@@ -551,6 +554,8 @@ on_connected(Zk *zk, ZklTime now)
 		begin_session(zk, session, timeout, now);
 	else
 		resume_session(zk, timeout);
+	zk->granted_timeout = timeout;
+	zk->last_sent = zk->handshake_bound;
 	zk_contenders_connected(zk);
 
 	/*
@@ -725,19 +730,17 @@ watch_for_black_hole(Zk *zk, ZklTime now)
 }
 
 /*
- * We were held up ourselves, and nothing was sent for so long that the gap takes more of
- * what heartbeats prove than it leaves, until it is T in the past. A handshake touches
- * the ZooKeeper session as well, and gaps are counted from it.
+ * Cut the connection after a pause of the worker that has used most of the lease. On a new
+ * connection, the first answered heartbeat proves a full lease. On this one, the lease
+ * would run low a second time, until a whole chain of heartbeats follows the pause.
  */
 static void
-close_gap(Zk *zk, ZklTime now)
+reconnect_after_pause(Zk *zk, ZklTime now)
 {
-	ZklTime		gap = zkl_lease_gap(&zk->lease, now);
+	ZklTime		gap = now - zk->last_sent;
+	ZklTime		stall = zkl_lease_stall(zk_patience(zk));
 
-	if (zk->link != LINK_CONNECTED || zk->lease.timeout == 0 ||
-		gap <= zkl_lease_stall(zk_patience(zk)) ||
-		gap <= zk->lease.timeout - zkl_lease_margin(&zk->lease, now) ||
-		now - zk->last_kick < zkl_lease_stall(zk_patience(zk)))
+	if (gap <= Max(stall, zkl_lease_usual_length(&zk->lease) * 2 / 3) || now - zk->last_kick < stall)
 		return;
 	zk->last_kick = now;
 	look_at_sockets(zk, now);
@@ -786,8 +789,8 @@ send_heartbeat(Zk *zk, ZklTime now)
 }
 
 /*
- * One that the library does not take is none: the lease counts the gap until the next
- * one, which is due soon anyway. The stamp is from before it was handed over.
+ * Send a heartbeat if one is due or wanted. If the library does not take it, the next one
+ * is due soon anyway. The stamp is from before it was handed over.
  */
 void
 zk_heartbeat_if_due(Zk *zk, ZklTime now)
@@ -804,10 +807,11 @@ zk_heartbeat_if_due(Zk *zk, ZklTime now)
 	if (zk->link != LINK_CONNECTED || (now < zk->next_heartbeat && !zk->mark_wanted))
 		return;
 	zk->mark_wanted = false;
+	reconnect_after_pause(zk, now);
 	if (zk->member_known ?
 		send_heartbeat(zk, now) :
 		send_member(zk, now))
-		zkl_lease_sent(&zk->lease, now);
+		zk->last_sent = now;
 	zk->next_heartbeat = now + zkl_lease_period(zk->lease.timeout, zk->lease.tick);
 }
 

@@ -52,7 +52,8 @@ static int	asked_if_connected;
 static int	unconnected_until;	/* it says so to so many questions */
 static bool refuses;			/* takes no request */
 static int	kicked;
-static char conditions[64];		/* of the latest write that had some */
+static ZklTime granted;			/* the timeout of the next handshake */
+static char conditions[256];		/* of the latest write that had some */
 
 static bool
 take(ZklOp *op, ZklOpKind kind, const char *path)
@@ -216,7 +217,7 @@ int
 zkl_client_timeout(ZklClient *client)
 {
 	(void) client;
-	return (int) (T / 1000);
+	return (int) (granted / 1000);
 }
 
 bool
@@ -356,11 +357,13 @@ static void *memory;
 static ZklSaved saved[SLOTS];
 static uint32_t serial;
 
+static int	timeouts_logged;	/* lines about a timeout that does not apply yet */
+
 static void
-log_nothing(ZklLogLevel level, const char *message, const char *detail, const char *hint)
+count_log_line(ZklLogLevel level, const char *message, const char *detail, const char *hint)
 {
 	(void) level;
-	(void) message;
+	timeouts_logged += strstr(message, "keeps its timeout") != NULL;
 	(void) detail;
 	(void) hint;
 }
@@ -431,7 +434,7 @@ answer(Request *request, int rc)
 	request->op = NULL;
 	op->rc = rc;
 	op->mzxid = zk->zxid + 1;
-	op->version = 1;
+	op->version = op->kind == ZKL_KIND_SET ? (int) Max(zk->survivor->member_version + 1, 1) : 1;
 	arrive(op);
 	zkl_zookeeper.receive(zk);
 }
@@ -456,10 +459,11 @@ connect_again(void)
 	answer_all(ZKL_KIND_SET, -1);
 }
 
+/* Start a worker, which takes over the session of an earlier one, and connect it. */
 static void
-begin(void)
+start_worker(void)
 {
-	static const ZklHost host = {log_nothing, fail};
+	static const ZklHost host = {count_log_line, fail};
 	ZklTarget	target = {
 		.hosts = "127.0.0.1:2181", .root = "/zk", .server_name = "server", .credentials_file = "",
 		.session_timeout = T, .pid = 1, .nslots = SLOTS, .host = &host, .incarnation = 1
@@ -470,7 +474,6 @@ begin(void)
 	nrequests = first_arrived = narrived = dropped = closed = kicked = 0;
 	asked_if_connected = unconnected_until = 0;
 	refuses = false;
-	memset(survivor, 0, sizeof(survivor));
 	memory = calloc(1, zkl_zookeeper.memory_size(SLOTS));
 	target.survivor = survivor;
 	target.memory = memory;
@@ -483,6 +486,15 @@ begin(void)
 	}
 	connect_again();
 	drain();
+}
+
+static void
+begin(void)
+{
+	memset(survivor, 0, sizeof(survivor));
+	granted = T;
+	timeouts_logged = 0;
+	start_worker();
 }
 
 static void
@@ -895,18 +907,18 @@ test_end_is_told_first(void)
 static void
 test_refused_heartbeat(void)
 {
-	int			before;
+	ZklTime		before;
 
 	begin();
-	before = zk->lease.nsent;
+	before = --zk->last_sent;
 	refuses = true;
 	zk->next_heartbeat = 0;
 	(void) zkl_zookeeper.run(zk);
-	CHECK_INT(zk->lease.nsent, before, "a_heartbeat_that_the_library_refused: no gap ends with it");
+	CHECK_INT(zk->last_sent, before, "a_heartbeat_that_the_library_refused: no gap ends with it");
 	refuses = false;
 	zk->next_heartbeat = 0;
 	(void) zkl_zookeeper.run(zk);
-	CHECK_INT(zk->lease.nsent, before + 1, "the next one counts");
+	CHECK(zk->last_sent > before, "the next one counts");
 	end();
 }
 
@@ -933,11 +945,10 @@ static void
 check_gap(ZklTime gap, int kicks, const char *text)
 {
 	begin();
-	zkl_lease_start(&zk->lease, T, 0);
-	zkl_lease_sent(&zk->lease, zkl_now() - ZKL_MS(200) - gap);
-	zkl_lease_sent(&zk->lease, zkl_now() - ZKL_MS(200));
+	zk->last_sent -= gap;
+	zk->next_heartbeat = zk->last_sent;
 	zk->last_kick = 0;
-	(void) zkl_zookeeper.run(zk);
+	zk_heartbeat_if_due(zk, zk->last_sent + gap);
 	CHECK(kicked == kicks, "a_lease_too_short_after_a_gap: %s", text);
 	end();
 }
@@ -1061,9 +1072,142 @@ test_closed_parent(void)
 	CHECK(is_refused_after(ZKL_RC_NODEEXISTS, ZKL_RC_NODEEXISTS, ZKL_RC_NOAUTH), "and a directory");
 }
 
+/* Answer the oldest read of the slot's own node, whose data has this timeout. */
+static void
+answer_own_node(int slot, ZklTime timeout)
+{
+	Request    *get = request_of(ZKL_KIND_GET, slot);
+
+	get->op->len = snprintf(get->op->text, sizeof(get->op->text), "{\"server\":\"server\",\"timeout\":%d}",
+							(int) (timeout / 1000));
+	get->op->czxid = 100 + slot;
+	get->op->ephemeral_owner = SESSION;
+	answer(get, ZKL_RC_OK);
+}
+
+/* Make another connection, on which the servers grant this timeout. */
+static void
+reconnect_with(ZklTime timeout)
+{
+	granted = timeout;
+	happen(ZKL_CLIENT_DISCONNECTED);
+	connect_again();
+}
+
+static ZklTime
+shown_timeout(void)
+{
+	ZklCoordinatorHealth health;
+
+	zkl_zookeeper.health(zk, &health);
+	return health.timeout;
+}
+
+static void
+test_timeout_never_rises(void)
+{
+	begin();
+	want(0, "a");
+	grant(0);
+	conditions[0] = '\0';
+	reconnect_with(3 * T);
+	answer_own_node(0, T);
+	CHECK(shown_timeout() == T && zk->lease.deadline < zkl_now() + T, "a longer timeout does not lengthen the lease");
+	CHECK(strstr(conditions, "\"timeout\":30000") != NULL, "but a held node tells zk_lock_break to wait for it");
+	reconnect_with(3 * T);
+	CHECK_INT(timeouts_logged, 1, "the log reports it once");
+	end();
+
+	start_worker();
+	CHECK(shown_timeout() == T && zk->lease.deadline < zkl_now() + T, "a new worker keeps the shorter timeout");
+	reconnect_with(T / 2);
+	CHECK_INT(shown_timeout(), T / 2, "a shorter timeout applies at once");
+	end();
+
+	granted = T;
+	start_worker();
+	CHECK_INT(shown_timeout(), T / 2, "and a new worker does not return to the first one");
+	CHECK_INT(zk->survivor->longest_timeout, 3 * T, "it still knows the longest one");
+	end();
+
+	((Survivor *) survivor)->session = 0;
+	granted = 2 * T;
+	start_worker();
+	CHECK(shown_timeout() == 2 * T && zk->survivor->longest_timeout == 2 * T, "a new session begins with its own timeout");
+	end();
+}
+
+/* The node could have been deleted while there was no connection to report that. */
+static void
+test_lease_waits_for_held_nodes(void)
+{
+	begin();
+	want(0, "a");
+	grant(0);
+	zk->lease.deadline = 1;
+	reconnect_with(T);
+	CHECK_INT(zk->lease.deadline, 1, "after a reconnect, a heartbeat extends nothing before the held node is seen");
+	answer_own_node(0, T);
+	CHECK(zk->lease.deadline > 1, "then it does");
+	end();
+}
+
+/*
+ * Slot 0 holds a lock, and slots 1 and 2 queue behind it. Returns whether slot 2 is granted the lock
+ * when slot 1 lets go. If "after_holder", slot 0 has let go first.
+ */
+static bool
+is_third_granted(bool after_holder)
+{
+	char	   *children[3];
+	bool		is_granted;
+
+	begin();
+	want(0, "a");
+	grant(0);
+	children[0] = saved[0].contender;
+	for (int slot = 1; slot <= 2; slot++)
+	{
+		Request    *request;
+
+		/* keep the creation out of a batch */
+		memset(zk->known_dirs, 0, sizeof(zk->known_dirs));
+		want(slot, "a");
+		(void) zkl_zookeeper.run(zk);
+		request = request_of(ZKL_KIND_CREATE, slot);
+		request->op->czxid = 100 + slot;
+		request->op->ephemeral_owner = SESSION;
+		snprintf(request->op->text, sizeof(request->op->text), "%s%010d", strrchr(request->path, '/') + 1, slot + 1);
+		answer(request, ZKL_RC_OK);
+		children[slot] = saved[slot].contender;
+		request = request_of(ZKL_KIND_LIST, slot);
+		zkl_listing_read(&request->op->listing, children, slot + 1);
+		request->op->listing.pzxid = 100 + slot;
+		answer(request, ZKL_RC_OK);
+		(void) zkl_zookeeper.run(zk);
+		answer_own_node(slot, T);
+	}
+	if (after_holder)
+		zkl_zookeeper.let_go(zk, 0);
+	zkl_zookeeper.let_go(zk, 1);
+	is_granted = zk->slots[2].step == SLOT_GRANTED;
+	end();
+	return is_granted;
+}
+
+static void
+test_handover(void)
+{
+	CHECK(is_third_granted(true), "a holder hands its lock to the next slot");
+	CHECK(!is_third_granted(false), "a waiter that leaves hands nothing over");
+}
+
 int
 main(void)
 {
+	test_timeout_never_rises();
+	test_lease_waits_for_held_nodes();
+	test_handover();
 	test_chroot_in_budget();
 	test_closed_parent();
 	test_suspect_is_not_adopted();

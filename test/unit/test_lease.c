@@ -4,7 +4,7 @@
  *	  The lease rule: by example, and against a model of an ensemble.
  *
  * The model is three servers and one client, driven by a queue of events in
- * simulated time. Server 0 leads. It knows of the client's ZooKeeper session
+ * simulated time. The leader knows of the client's ZooKeeper session
  * what a real leader knows: it is told at once by a client of its own, and for
  * a client of a follower only when the follower answers one of the pings that
  * it sends every half tick, or when a handshake is validated. Messages of one
@@ -12,8 +12,13 @@
  * stop for a while, and find everything that arrived meanwhile. What is not
  * known about the order of things in a real leader is drawn at random.
  *
+ * One direction of a link can stall alone. The leader can change, and a new one
+ * knows only the timeout with which the session was created. An operator
+ * changes the timeouts that the servers grant.
+ *
  * After every event the lease's deadline is held against the earliest moment
- * at which this leader can expire the ZooKeeper session.
+ * at which this leader can expire the ZooKeeper session. So are the deadlines
+ * of some wrong rules, each of which must be too late at least once.
  *
  *	ZKL_SIM_HOURS	simulated time, default 24
  *	ZKL_SIM_SEED	another course of events
@@ -25,6 +30,7 @@
 #include "zookeeper/lease.h"
 
 #include <stdlib.h>
+#include <sys/param.h>
 
 #include "check.h"
 
@@ -39,10 +45,10 @@ test_derived(void)
 {
 	CHECK_INT(zkl_lease_half_tick(SEC(10), 0), ZKL_MS(2500), "unknown tick: a quarter of T");
 	CHECK_INT(zkl_lease_half_tick(SEC(10), SEC(2)), SEC(1), "known tick: half of it");
-	CHECK_INT(zkl_lease_period(SEC(10), 0), ZKL_MS(625), "period, tick unknown");
-	CHECK_INT(zkl_lease_period(SEC(10), SEC(1)), ZKL_MS(500), "period, limited by the tick");
-	CHECK_INT(zkl_lease_period(SEC(4), SEC(2)), ZKL_MS(250), "period, T = 4 s");
-	CHECK_INT(zkl_lease_period(SEC(30), SEC(20)), ZKL_MS(1875), "period, limited by T");
+	CHECK_INT(zkl_lease_period(SEC(10), 0), 312500, "period, tick unknown");
+	CHECK_INT(zkl_lease_period(SEC(20), SEC(1)), ZKL_MS(500), "period, limited by the tick");
+	CHECK_INT(zkl_lease_period(SEC(4), SEC(2)), ZKL_MS(125), "period, T = 4 s");
+	CHECK_INT(zkl_lease_period(SEC(30), SEC(20)), 937500, "period, limited by T");
 	CHECK_INT(zkl_epsilon(SEC(4), 0), ZKL_MS(500), "epsilon of a short T");
 	CHECK_INT(zkl_epsilon(SEC(10), 0), SEC(1), "epsilon at 10 s");
 	CHECK_INT(zkl_epsilon(SEC(30), 0), SEC(3), "epsilon of a long T");
@@ -50,30 +56,126 @@ test_derived(void)
 	CHECK_INT(zkl_lease_stall(SEC(10)), ZKL_MS(2500), "stall");
 }
 
-/* The timeline in lease.h, number by number. */
+#define START		SEC(100)	/* the stamp of the first handshake */
+
 static void
-test_timeline(void)
+begin(ZklLease *l, ZklTime T, ZklTime tick)
+{
+	zkl_lease_start(l, T, tick);
+	zkl_lease_connected(l, T, START);
+}
+
+/*
+ * Sends heartbeats "apart" for three timeouts, each answered after "round_trip". Returns the least
+ * that was left of the lease in the last one.
+ */
+static ZklTime
+least_left(ZklTime T, ZklTime tick, ZklTime apart, ZklTime round_trip)
 {
 	ZklLease	l;
-	ZklTime		zero = SEC(100);
+	ZklTime		least = T;
 
-	zkl_lease_start(&l, SEC(10), 0);
-	CHECK_INT(l.deadline, 0, "a new ZooKeeper session has proven nothing");
-	CHECK_INT(zkl_lease_period(l.timeout, l.tick), ZKL_MS(625), "h = 0.625");
-	zkl_lease_sent(&l, zero - ZKL_MS(625));
-	CHECK_INT(l.deadline, 0, "sending proves nothing");
-	zkl_lease_sent(&l, zero);
-	CHECK(zkl_lease_acked(&l, zero, zero + ZKL_MS(10)), "0.010: A is acknowledged");
-	CHECK_INT(zkl_lease_margin(&l, zero + ZKL_MS(10)), ZKL_MS(4135), "margin 4.135");
-	CHECK_INT(l.deadline - zero, ZKL_MS(5865), "deadline 5.865");
-	zkl_lease_sent(&l, zero + ZKL_MS(625));
-	zkl_lease_sent(&l, zero + ZKL_MS(1250));
-	CHECK_INT(l.deadline - zero, ZKL_MS(5865), "B and C into the void: still 5.865");
-	CHECK_INT(625 + zkl_lease_stall(SEC(10)) / 1000, 3125, "3.125: B has waited long enough");
-	CHECK_INT(l.deadline - zero - ZKL_MS(250), ZKL_MS(5615), "5.615: no commit from here on");
-	CHECK_INT(l.timeout - ZKL_MS(3135), ZKL_MS(6865), "6.865: the leader at its earliest");
-	CHECK_INT(l.deadline - zero + zkl_epsilon(l.timeout, 0), ZKL_MS(6865),
-			  "which is epsilon after the deadline");
+	begin(&l, T, tick);
+	for (ZklTime sent = START; sent < START + 3 * T; sent += apart)
+	{
+		if (sent > START + 2 * T)
+			least = MIN(least, l.deadline - (sent + round_trip));
+		zkl_lease_acked(&l, sent, sent + round_trip);
+	}
+	return least;
+}
+
+static ZklTime
+least_left_in_steady_state(ZklTime T, ZklTime tick, ZklTime round_trip)
+{
+	return least_left(T, tick, zkl_lease_period(T, tick), round_trip);
+}
+
+/* The figures of lease.h and of doc/zookeeper.md. */
+static void
+test_lengths(void)
+{
+	ZklTime		margin = ZKL_MS(250);	/* zklock.commit_margin */
+	ZklTime		r = ZKL_MS(1);
+	ZklLease	l;
+	int			shorter = 0;
+	int			lapsed = 0;
+
+	begin(&l, SEC(10), 0);
+	CHECK_INT(zkl_lease_usual_length(&l), 5562500, "a heartbeat proves 5.56 s at the defaults");
+	CHECK_INT(least_left_in_steady_state(SEC(10), 0, r), ZKL_MS(5250) - r, "and 5.25 s are always left");
+	CHECK(least_left_in_steady_state(SEC(10), SEC(2), r) >= ZKL_MS(6750), "6.75 s are left if the tick is known");
+	CHECK(least_left_in_steady_state(SEC(4), 0, r) > SEC(1) + margin, "the shortest timeout has a spare second");
+	CHECK(least_left_in_steady_state(SEC(10), 0, SEC(10) / 6) < 0, "steady answers after T/6 are too slow");
+	CHECK(least_left_in_steady_state(SEC(10), 0, SEC(10) / 16) > ZKL_MS(5250) / 2,
+		  "with answers after T/16, half of the lease is left");
+
+	for (ZklTime T = SEC(4); T <= SEC(3600); T += T / 7)
+	{
+		for (ZklTime tick = 0; tick <= SEC(2); tick += ZKL_MS(500))
+		{
+			ZklTime		documented = T - zkl_lease_half_tick(T, tick) - T / 8 - zkl_epsilon(T, 0);
+
+			shorter += least_left_in_steady_state(T, tick, r) < documented - 2 * r;
+			shorter += least_left(T, tick, T / 1000, r) < documented - 2 * r;
+			lapsed += least_left_in_steady_state(T, tick, T / 8 - r) <= margin;
+		}
+	}
+	CHECK_INT(shorter, 0, "the documented outage holds for all settings, also in a burst of heartbeats");
+	CHECK_INT(lapsed, 0, "and so does the documented slowest answer, T/8");
+}
+
+/* Answers the heartbeat that was sent "sent" ms after the handshake. Returns the stamp B, likewise. */
+static ZklTime
+proven_by(ZklLease *l, int sent, int answered)
+{
+	zkl_lease_acked(l, START + ZKL_MS(sent), START + ZKL_MS(answered));
+	return (l->deadline - l->timeout + zkl_epsilon(l->timeout, 0) - START) / 1000;
+}
+
+/* T is 10 s, half a tick is 1 s, and the period is 312.5 ms. */
+static void
+test_chain(void)
+{
+	ZklLease	l;
+
+	begin(&l, SEC(10), SEC(2));
+	CHECK_INT(l.deadline, 0, "a handshake alone proves nothing");
+	CHECK_INT(proven_by(&l, 100, 110), 0, "the first answer proves the handshake");
+	CHECK_INT(proven_by(&l, 1200, 1210), 0, "C proves no more");
+	CHECK_INT(proven_by(&l, 1600, 1610), 0, "nor does D");
+	CHECK_INT(proven_by(&l, 1620, 1630), 100, "A proves B");
+
+	begin(&l, SEC(10), SEC(2));
+	proven_by(&l, 100, 200);
+	proven_by(&l, 1200, 1210);
+	proven_by(&l, 1600, 1610);
+	CHECK_INT(proven_by(&l, 1620, 1630), 0, "C must follow the answer to B by more than half a tick");
+
+	begin(&l, SEC(10), SEC(2));
+	proven_by(&l, 100, 110);
+	proven_by(&l, 1200, 1600);
+	proven_by(&l, 1600, 1610);
+	CHECK_INT(proven_by(&l, 1620, 1630), 0, "D must follow the answer to C");
+
+	begin(&l, SEC(10), SEC(2));
+	proven_by(&l, 100, 110);
+	proven_by(&l, 1200, 1210);
+	proven_by(&l, 1600, 1620);
+	CHECK_INT(proven_by(&l, 1620, 1630), 0, "A must follow the answer to D");
+
+	begin(&l, SEC(10), SEC(2));
+	proven_by(&l, 100, 110);
+	proven_by(&l, 1200, 1210);
+	proven_by(&l, 1400, 1410);
+	CHECK_INT(proven_by(&l, 1620, 1630), 0, "D must leave the leader's ping one period to be late");
+
+	begin(&l, SEC(10), SEC(2));
+	proven_by(&l, 100, 110);
+	proven_by(&l, 1200, 1210);
+	proven_by(&l, 1600, 1610);
+	zkl_lease_connected(&l, SEC(10), START + ZKL_MS(50));
+	CHECK_INT(proven_by(&l, 1620, 1630), 50, "a chain does not span connections");
 }
 
 static void
@@ -82,187 +184,101 @@ test_acks(void)
 	ZklLease	l;
 
 	zkl_lease_start(&l, SEC(10), SEC(2));
-	CHECK(!zkl_lease_acked(&l, SEC(100), SEC(100)), "what was never announced extends nothing");
-	zkl_lease_sent(&l, SEC(100));
-	CHECK(!zkl_lease_acked(&l, SEC(99), SEC(100)), "nor what was sent before the first");
-	CHECK(!zkl_lease_acked(&l, SEC(100), SEC(99)), "nor what is acknowledged before it was sent");
-	CHECK(zkl_lease_acked(&l, SEC(100), SEC(100) + 1), "an acknowledgement extends");
-	CHECK_INT(l.deadline, SEC(110) - ZKL_MS(2000) - 1, "by the rule");
-	CHECK(!zkl_lease_acked(&l, SEC(100), SEC(100) + 2), "the same again does not move it");
-
-	/* out of order */
-	zkl_lease_sent(&l, ZKL_MS(100400));
-	zkl_lease_sent(&l, ZKL_MS(100800));
-	CHECK(zkl_lease_acked(&l, ZKL_MS(100800), ZKL_MS(100900)), "the newer one first");
-	CHECK(!zkl_lease_acked(&l, ZKL_MS(100400), ZKL_MS(100900)), "the older one does not lower it");
-	CHECK_INT(l.deadline, ZKL_MS(110800 - 2500), "deadline of the newer one: 1 + 0.4 + 0.1 + 1");
+	CHECK(!zkl_lease_acked(&l, START, START), "an answer without a connection extends nothing");
+	zkl_lease_connected(&l, SEC(10), START);
+	CHECK(!zkl_lease_acked(&l, START - 1, START), "nor what was sent before the handshake");
+	CHECK(!zkl_lease_acked(&l, START + 1, START), "nor what is acknowledged before it was sent");
+	CHECK(zkl_lease_acked(&l, START, START + 1), "an acknowledgement extends");
+	CHECK_INT(l.deadline, START + SEC(9), "by the rule");
+	CHECK(!zkl_lease_acked(&l, START, START + 2), "the same again does not move it");
 
 	zkl_lease_end(&l);
 	CHECK_INT(l.deadline, 0, "the end: no deadline");
-	zkl_lease_sent(&l, SEC(101));
 	CHECK(!zkl_lease_acked(&l, SEC(101), SEC(101) + 1) && l.deadline == 0,
 		  "and none without a ZooKeeper session");
-	zkl_lease_reconnected(&l, SEC(10), SEC(102));
+	zkl_lease_connected(&l, SEC(10), SEC(102));
 	CHECK_INT(l.timeout, 0, "which cannot come back");
-}
-
-static void
-test_stall_guard(void)
-{
-	ZklLease	l;
-
-	zkl_lease_start(&l, SEC(10), 0);
-	zkl_lease_sent(&l, SEC(100));
-	CHECK(zkl_lease_acked(&l, SEC(100), ZKL_MS(102500)), "T/4 exactly is not late");
-	zkl_lease_sent(&l, ZKL_MS(102500));
-	zkl_lease_sent(&l, SEC(104));
-	zkl_lease_sent(&l, ZKL_MS(105001));
-	CHECK(!zkl_lease_acked(&l, ZKL_MS(102500), ZKL_MS(105000) + 1), "a microsecond more is");
-	CHECK(!zkl_lease_acked(&l, SEC(104), ZKL_MS(105002)), "sent before the late one arrived");
-	zkl_lease_sent(&l, ZKL_MS(105000) + 1);
-	CHECK(!zkl_lease_acked(&l, ZKL_MS(105000) + 1, ZKL_MS(105003)), "sent in the same moment");
-	CHECK(zkl_lease_acked(&l, ZKL_MS(105001), ZKL_MS(105004)), "sent after it");
-	CHECK(!zkl_lease_acked(&l, SEC(100), ZKL_MS(108000)), "another late one");
-	zkl_lease_sent(&l, ZKL_MS(107999));
-	CHECK(!zkl_lease_acked(&l, ZKL_MS(107999), ZKL_MS(108001)), "guards again");
-
-	/* a new ZooKeeper session starts without */
-	zkl_lease_start(&l, SEC(10), 0);
-	zkl_lease_sent(&l, ZKL_MS(107999));
-	CHECK(zkl_lease_acked(&l, ZKL_MS(107999), ZKL_MS(108001)), "but not a new ZooKeeper session");
 }
 
 static void
 test_reconnect(void)
 {
 	ZklLease	l;
-	ZklTime		before;
 
-	zkl_lease_start(&l, SEC(20), 0);
-	zkl_lease_sent(&l, SEC(100));
-	zkl_lease_acked(&l, SEC(100), SEC(100));
-	before = l.deadline;
-	CHECK_INT(before, SEC(113), "T = 20 s: 20 - 5 - 2");
-	zkl_lease_reconnected(&l, SEC(20), SEC(103));
-	CHECK_INT(l.deadline, before, "the same T: a handshake extends nothing");
-	zkl_lease_reconnected(&l, SEC(30), SEC(104));
-	CHECK_INT(l.deadline, before, "a larger T raises nothing");
-	CHECK_INT(l.timeout, SEC(30), "but counts from now on");
-	zkl_lease_reconnected(&l, SEC(20), SEC(104));
-	CHECK_INT(l.deadline, before, "smaller, but not so small that it lowers");
-	zkl_lease_reconnected(&l, SEC(10), SEC(105));
-	CHECK_INT(l.deadline, ZKL_MS(111500), "a smaller T lowers: 105 + 10 - 3.5");
-	CHECK(!zkl_lease_acked(&l, SEC(104), SEC(105) + 1), "nothing sent before the handshake counts");
-	zkl_lease_sent(&l, ZKL_MS(105100));
-	CHECK_INT(zkl_lease_gap(&l, ZKL_MS(105100)), ZKL_MS(100), "gaps begin at the handshake");
-	zkl_lease_sent(&l, ZKL_MS(105500));
-	CHECK(zkl_lease_acked(&l, ZKL_MS(105500), ZKL_MS(105510)), "heartbeats count again");
-	CHECK_INT(l.deadline, ZKL_MS(115500 - 3910), "with the new T: 2.5 + 0.4 + 0.01 + 1");
+	begin(&l, SEC(20), 0);
+	zkl_lease_acked(&l, START, START);
+	CHECK_INT(l.deadline, SEC(118), "T = 20 s: 20 - 2");
+	zkl_lease_connected(&l, SEC(20), SEC(103));
+	CHECK_INT(l.deadline, SEC(118), "the same T: a handshake extends nothing");
+	zkl_lease_connected(&l, SEC(30), SEC(104));
+	CHECK_INT(l.deadline, SEC(118), "a larger T raises nothing");
+	zkl_lease_acked(&l, SEC(104), SEC(104));
+	CHECK_INT(l.deadline, SEC(122), "and does not count for later heartbeats");
+	zkl_lease_connected(&l, SEC(19), SEC(105));
+	CHECK_INT(l.deadline, SEC(122), "smaller, but not so small that it lowers");
+	zkl_lease_connected(&l, SEC(10), SEC(106));
+	CHECK_INT(l.deadline, SEC(115), "a smaller T lowers: 106 + 10 - 1");
+	zkl_lease_connected(&l, SEC(20), SEC(107));
+	zkl_lease_acked(&l, SEC(107), SEC(107));
+	CHECK_INT(l.deadline, SEC(116), "and stays when the first one is granted again");
 
 	/* nothing proven yet stays so */
 	zkl_lease_start(&l, SEC(20), 0);
-	zkl_lease_reconnected(&l, SEC(4), SEC(105));
+	zkl_lease_connected(&l, SEC(4), SEC(105));
 	CHECK_INT(l.deadline, 0, "nothing proven, nothing lowered");
-	zkl_lease_reconnected(&l, 0, SEC(106));
+	zkl_lease_connected(&l, 0, SEC(106));
 	CHECK_INT(l.timeout, 0, "no timeout is no ZooKeeper session");
 }
 
-static void
-test_gaps(void)
+/*
+ * The rule of version 1.3: sent + T - (tick/2 + h + r + epsilon). h is the largest gap between the
+ * heartbeats of the last T, and r the slowest answer of the last T to 2 T. After an answer that
+ * took more than T/4, only heartbeats that are sent later count.
+ */
+
+#define MARGIN_SENT_MAX	256
+
+typedef struct MarginRule
 {
-	ZklLease	l;
-	uint64_t	seed = 3;
-	int			low = 0;
-	int			high = 0;
+	ZklTime		sent[MARGIN_SENT_MAX];	/* a ring, from the handshake on */
+	int			nsent;
+	ZklTime		slowest;
+	ZklTime		slowest_since;
+	ZklTime		slowest_before;
+	ZklTime		stalled_until;
+} MarginRule;
 
-	zkl_lease_start(&l, SEC(10), SEC(2));
-	CHECK_INT(zkl_lease_gap(&l, SEC(100)), 0, "nothing sent: no gap");
-	zkl_lease_sent(&l, SEC(100));
-	CHECK_INT(zkl_lease_gap(&l, SEC(105)), 0, "one sent: no gap");
-	zkl_lease_sent(&l, SEC(103));
-	zkl_lease_sent(&l, SEC(104));
-	CHECK_INT(zkl_lease_gap(&l, SEC(104)), SEC(3), "the largest");
-	CHECK_INT(zkl_lease_margin(&l, SEC(104)), SEC(5), "and the margin: 1 + 3 + 1");
-	CHECK_INT(zkl_lease_gap(&l, SEC(113) - 1), SEC(3), "counts while it ended within T");
-	CHECK_INT(zkl_lease_gap(&l, SEC(113)), SEC(1), "and not after");
-	CHECK_INT(zkl_lease_margin(&l, SEC(113)), SEC(3), "1 + 1 + 1");
-	zkl_lease_sent(&l, SEC(120));
-	CHECK_INT(zkl_lease_gap(&l, SEC(120)), SEC(16), "a gap that began before T counts whole");
-	zkl_lease_sent(&l, SEC(119));
-	zkl_lease_sent(&l, SEC(120));
-	CHECK_INT(zkl_lease_gap(&l, SEC(120)), SEC(16), "going back in time changes nothing");
+static void
+margin_sent(MarginRule *rule, ZklTime now)
+{
+	rule->sent[rule->nsent++ % MARGIN_SENT_MAX] = now;
+}
 
-	/* round trips: the slowest counts as long as it is remembered */
-	zkl_lease_start(&l, SEC(10), SEC(2));
-	zkl_lease_sent(&l, SEC(100));
-	zkl_lease_acked(&l, SEC(100), ZKL_MS(100600));
-	zkl_lease_sent(&l, ZKL_MS(100500));
-	CHECK_INT(zkl_lease_margin(&l, ZKL_MS(100600)), ZKL_MS(3100),
-			  "0.5 between, 0.6 late: 1 + 0.5 + 0.6 + 1");
-	for (int i = 1; i <= 50; i++)
+/* Returns the deadline that an answer gives, or 0. */
+static ZklTime
+margin_acked(MarginRule *rule, ZklTime T, ZklTime tick, ZklTime sent, ZklTime now)
+{
+	ZklTime		gap = 0;
+
+	if (now - rule->slowest_since >= T)
 	{
-		zkl_lease_sent(&l, ZKL_MS(100500 + 500 * i));
-		zkl_lease_acked(&l, ZKL_MS(100500 + 500 * i), ZKL_MS(100510 + 500 * i));
-		if (i == 19)
-			CHECK_INT(zkl_lease_margin(&l, ZKL_MS(110000)), ZKL_MS(3100), "for T at least");
+		rule->slowest_before = now - rule->slowest_since < 2 * T ? rule->slowest : 0;
+		rule->slowest = 0;
+		rule->slowest_since = now;
 	}
-	CHECK_INT(zkl_lease_margin(&l, ZKL_MS(125600)), ZKL_MS(2510), "and is forgotten after 2 T");
-
-	/* an answer is remembered for T to 2 T, also when none comes for long */
-	zkl_lease_start(&l, SEC(10), SEC(2));
-	zkl_lease_sent(&l, SEC(100));
-	zkl_lease_acked(&l, SEC(100), ZKL_MS(100100));
-	zkl_lease_sent(&l, ZKL_MS(110200));
-	zkl_lease_acked(&l, ZKL_MS(110200), ZKL_MS(110200));
-	CHECK_INT(zkl_lease_margin(&l, SEC(130)), ZKL_MS(2100), "0.1 is remembered 10 s later");
-	zkl_lease_sent(&l, SEC(131));
-	zkl_lease_acked(&l, SEC(131), SEC(131));
-	zkl_lease_sent(&l, SEC(160));
-	CHECK_INT(zkl_lease_margin(&l, SEC(175)), SEC(2), "and not 30 s later");
-	zkl_lease_sent(&l, SEC(200));
-	zkl_lease_acked(&l, SEC(200), ZKL_MS(200100));
-	zkl_lease_sent(&l, SEC(230));
-	zkl_lease_acked(&l, SEC(230), SEC(230));
-	CHECK_INT(zkl_lease_margin(&l, SEC(245)), SEC(2), "nor after 30 s of silence");
-
-	/* what the stall guard catches counts as T/4 */
-	zkl_lease_sent(&l, SEC(300));
-	zkl_lease_acked(&l, SEC(300), SEC(308));
-	CHECK_INT(zkl_lease_margin(&l, SEC(315)), ZKL_MS(4500), "a stall: 1 + 2.5 + 1");
-	zkl_lease_reconnected(&l, SEC(10), SEC(309));
-	CHECK_INT(zkl_lease_margin(&l, SEC(309)), SEC(2), "a new connection is not blamed for it");
-
-	/* more in T than are remembered: against all of them */
-	for (int round = 0; round < 200; round++)
+	rule->slowest = MAX(rule->slowest, MIN(now - sent, T / 4));
+	if (now - sent > T / 4)
+		rule->stalled_until = now;
+	if (sent <= rule->stalled_until)
+		return 0;
+	for (int i = rule->nsent - 1; i > MAX(0, rule->nsent - MARGIN_SENT_MAX); i--)
 	{
-		ZklTime		all[2000];
-		int			n = 0;
-		ZklTime		now = SEC(1000);
-		ZklTime		most = check_between(&seed, 1, 200);
-
-		zkl_lease_start(&l, SEC(10), SEC(2));
-		while (n < 2000)
-		{
-			ZklTime		truth = 0;
-
-			now += ZKL_MS(check_between(&seed, 1, most));
-			if (check_between(&seed, 0, 99) == 0)
-				now += ZKL_MS(check_between(&seed, 1, 3000));
-			all[n++] = now;
-			zkl_lease_sent(&l, now);
-			for (int i = n - 1; i > 0 && all[i] > now - l.timeout; i--)
-			{
-				if (all[i] - all[i - 1] > truth)
-					truth = all[i] - all[i - 1];
-			}
-			if (zkl_lease_gap(&l, now) < truth)
-				low++;
-			if (zkl_lease_gap(&l, now) > truth + 2 * l.timeout / 61)
-				high++;
-		}
+		if (rule->sent[i % MARGIN_SENT_MAX] <= now - T)
+			break;
+		gap = MAX(gap, rule->sent[i % MARGIN_SENT_MAX] - rule->sent[(i - 1) % MARGIN_SENT_MAX]);
 	}
-	CHECK_INT(low, 0, "400,000 heartbeats, up to 10,000 in T: no gap is hidden");
-	CHECK_INT(high, 0, "and none made up by more than T/30");
+	return sent + T - zkl_lease_half_tick(T, tick) - gap - MAX(rule->slowest, rule->slowest_before) -
+		zkl_epsilon(T, 0);
 }
 
 /*
@@ -270,12 +286,12 @@ test_gaps(void)
  */
 
 #define NSERVERS	3
-#define LEADER		0
 #define CLIENT		NSERVERS	/* as a process that may be stopped */
 
 typedef enum EventType
 {
 	AT_CLIENT_HEARTBEAT,		/* the worker's timer */
+	AT_CLIENT_MARK,				/* a backend asks for a heartbeat */
 	AT_CLIENT_WATCHDOG,
 	AT_CLIENT_ACK,
 	AT_CLIENT_PONG,				/* an answer that proves nothing */
@@ -304,6 +320,7 @@ typedef struct Event
 	int			server;			/* whose client this is about */
 	int			connection;		/* the client's, counted */
 	int			session;		/* ZooKeeper session, counted; 0 = make one */
+	int			epoch;			/* of the leader that it relies on; 0 = any */
 	ZklTime		stamp;
 	ZklTime		timeout;
 } Event;
@@ -313,6 +330,8 @@ typedef struct Link
 {
 	ZklTime		cut_until;
 	ZklTime		last[2];
+	ZklTime		stall_from[2];
+	ZklTime		stall_until[2];
 } Link;
 
 typedef struct Rule
@@ -323,6 +342,16 @@ typedef struct Rule
 	ZklTime		worst;			/* by how much, at most */
 } Rule;
 
+/* The rules that are compared. All but the first are wrong. */
+typedef enum RuleName
+{
+	CHAIN,
+	NAIVE,						/* sent + T */
+	MARGIN,						/* see MarginRule */
+	LATEST_TIMEOUT,				/* the chain, with a T that can rise */
+	NRULES
+} RuleName;
+
 typedef struct Model
 {
 	uint64_t	seed;
@@ -332,6 +361,7 @@ typedef struct Model
 	ZklTime		phase;			/* of the leader's expiry buckets */
 	ZklTime		usual_delay;
 	bool		pongs;			/* pings keep a connection that has no leader */
+	ZklTime		wanted;			/* T of zklock.session_timeout */
 	ZklTime		granted[NSERVERS];	/* largest T */
 
 	Event	   *heap;
@@ -344,7 +374,10 @@ typedef struct Model
 	ZklTime		last_commit;
 
 	/* what the servers know */
+	int			leader;
+	int			epoch;			/* leaders so far */
 	int			session;
+	ZklTime		created_timeout;
 	bool		alive;
 	ZklTime		touched;		/* when the leader heard of us */
 	ZklTime		touched_timeout;
@@ -358,18 +391,20 @@ typedef struct Model
 	int			connection;
 	int			server;
 	bool		connected;
+	int			my_epoch;		/* in which the connection was made */
+	ZklTime		my_timeout;		/* that its handshake was granted */
 	ZklTime		handshake;
 	ZklTime		waiting_since;	/* 0 = nothing outstanding */
 
 	/* the rules that are compared */
-	Rule		rule;
-	Rule		naive;			/* sent + T */
-	Rule		unguarded;		/* the margin, but no stall guard */
-	Rule		measured;		/* max(h, half tick) + epsilon, guarded */
+	Rule		rules[NRULES];
+	MarginRule	margin;
+	ZklLease	rising;			/* for LATEST_TIMEOUT */
 	int64_t		acks;
 	int64_t		expiries;
 	int64_t		reconnects;
 	int64_t		lapses;
+	int64_t		elections;
 	int64_t		events;
 } Model;
 
@@ -455,6 +490,8 @@ send_over(Model *m, Link *link, int direction, EventType type, int process, Even
 	ZklTime		from = m->now > link->cut_until ? m->now : link->cut_until;
 	ZklTime		at = from + delay(m);
 
+	if (at >= link->stall_from[direction] && at < link->stall_until[direction])
+		at = link->stall_until[direction];
 	if (at <= link->last[direction])
 		at = link->last[direction] + 1;
 	link->last[direction] = at;
@@ -476,12 +513,14 @@ to_client(Model *m, EventType type, Event e)
 static void
 to_leader(Model *m, int follower, EventType type, Event e)
 {
-	send_over(m, &m->peer_link[follower], 0, type, LEADER, e);
+	e.epoch = m->epoch;
+	send_over(m, &m->peer_link[follower], 0, type, m->leader, e);
 }
 
 static void
 to_follower(Model *m, int follower, EventType type, Event e)
 {
+	e.epoch = m->epoch;
 	send_over(m, &m->peer_link[follower], 1, type, follower, e);
 }
 
@@ -496,7 +535,7 @@ set_later(Rule *rule, ZklTime deadline)
 static void
 touch(Model *m, int session, ZklTime timeout)
 {
-	Event		e = {.session = session};
+	Event		e = {.session = session, .epoch = m->epoch};
 	ZklTime		at;
 
 	if (session != m->session || !m->alive)
@@ -507,7 +546,7 @@ touch(Model *m, int session, ZklTime timeout)
 	/* the bucket that the server puts it in: later than T, never earlier */
 	at = ((m->now + timeout + m->phase) / m->tick + 1) * m->tick - m->phase;
 	e.stamp = m->touched;
-	schedule(m, AT_LEADER_EXPIRY, LEADER, at, e);
+	schedule(m, AT_LEADER_EXPIRY, m->leader, at, e);
 }
 
 /* The leader takes a write into its queue; when will a quorum have it? */
@@ -516,10 +555,12 @@ propose(Model *m, Event e)
 {
 	ZklTime		at = INT64_MAX;
 
-	for (int f = 1; f < NSERVERS; f++)
+	for (int f = 0; f < NSERVERS; f++)
 	{
 		ZklTime		t = m->now;
 
+		if (f == m->leader)
+			continue;
 		if (t < m->peer_link[f].cut_until)
 			t = m->peer_link[f].cut_until;
 		if (t < m->stopped_until[f])
@@ -531,7 +572,8 @@ propose(Model *m, Event e)
 	if (at <= m->last_commit)
 		at = m->last_commit + 1;
 	m->last_commit = at;
-	schedule(m, AT_LEADER_COMMIT, LEADER, at, e);
+	e.epoch = m->epoch;
+	schedule(m, AT_LEADER_COMMIT, m->leader, at, e);
 }
 
 static void
@@ -550,7 +592,8 @@ connect_to(Model *m, int server)
 	e.connection = m->connection;
 	e.session = m->my_session;
 	e.stamp = m->now;
-	e.timeout = m->my_session ? m->lease.timeout : SEC(1000);
+	/* a handle asks for what it was granted last, and a new one for the setting */
+	e.timeout = m->my_session != 0 && chance(m, 2) ? m->my_timeout : m->wanted;
 	if (e.timeout > m->granted[server])
 		e.timeout = m->granted[server];
 	to_server(m, AT_SERVER_HELLO, e);
@@ -565,8 +608,9 @@ heartbeat(Model *m)
 	e.connection = m->connection;
 	e.session = m->my_session;
 	e.stamp = m->now;
-	e.timeout = m->lease.timeout;
-	zkl_lease_sent(&m->lease, m->now);
+	e.epoch = m->my_epoch;
+	e.timeout = m->my_timeout;
+	margin_sent(&m->margin, m->now);
 	if (m->waiting_since == 0)
 		m->waiting_since = m->now;
 	to_server(m, AT_SERVER_WRITE, e);
@@ -580,21 +624,72 @@ extend(ZklTime *fault_until, ZklTime until)
 		*fault_until = until;
 }
 
+/* The leader begins to ping its followers, and to run its timer for the session. */
+static void
+begin_epoch(Model *m)
+{
+	Event		ping = {.epoch = ++m->epoch};
+
+	memset(m->pending, 0, sizeof(m->pending));
+	touch(m, m->session, m->created_timeout);
+	schedule(m, AT_LEADER_PING, m->leader, m->now + between(m, 0, m->tick / 2), ping);
+}
+
+/* Another server leads. The client notices that at once, or it is cut off as well. */
+static void
+elect(Model *m, int leader, ZklTime T)
+{
+	m->elections++;
+	m->leader = leader;
+	extend(&m->stopped_until[leader], m->now + between(m, 0, SEC(2)));
+	begin_epoch(m);
+	if (chance(m, 2))
+	{
+		for (int i = 0; i < NSERVERS; i++)
+			extend(&m->client_link[i].cut_until, m->now + 3 * T);
+	}
+	else if (chance(m, 2))
+		connect_to(m, (int) between(m, 0, NSERVERS - 1));
+}
+
+/*
+ * Single directions of the client's path to the leader stall, each at about the end of the one
+ * before. The last stall is long. In half of the cases, they hold back the heartbeats, then the pings,
+ * and then the replies to the pings.
+ */
+static void
+stall_in_a_row(Model *m, ZklTime T)
+{
+	bool		any_order = chance(m, 2);
+	ZklTime		at = m->now;
+
+	for (int i = 0; i < 3; i++)
+	{
+		Link	   *link = (any_order ? chance(m, 2) : i == 0) ? &m->client_link[m->server] : &m->peer_link[m->server];
+		int			direction = any_order ? chance(m, 2) : i == 1;
+
+		link->stall_from[direction] = at;
+		at += i < 2 ? between(m, any_order ? 1 : T / 6, T / 4) : between(m, 1, 2 * T);
+		link->stall_until[direction] = at;
+		at += i == 0 ? between(m, 0, m->tick / 2) : between(m, -m->tick / 4, m->tick / 8);
+	}
+}
+
 static void
 fault(Model *m)
 {
-	ZklTime		T = m->granted[LEADER];
+	ZklTime		T = m->lease.timeout != 0 ? m->lease.timeout : m->wanted;
 	Event		e = {0};
 	int			server = (int) between(m, 0, NSERVERS - 1);
-	int			follower = (int) between(m, 1, NSERVERS - 1);
+	int			follower = (m->leader + (int) between(m, 1, NSERVERS - 1)) % NSERVERS;
 	ZklTime		until;
 
 	schedule(m, FAULT, -1, m->now + between(m, ZKL_MS(200), 3 * T), e);
-	switch (between(m, 0, 7))
+	switch (between(m, 0, 12))
 	{
 		case 0:
 		case 1:
-			if (chance(m, 2) && m->server != LEADER)
+			if (chance(m, 2) && m->server != m->leader)
 				follower = m->server;
 			extend(&m->peer_link[follower].cut_until, m->now + between(m, ZKL_MS(10), chance(m, 2) ? T / 3 : 2 * T));
 			break;
@@ -615,12 +710,12 @@ fault(Model *m)
 		case 5:					/* a server stops, and is cut off as it wakes */
 		case 6:
 			if (chance(m, 2))
-				server = LEADER;
+				server = m->leader;
 			until = m->now + between(m, ZKL_MS(1), chance(m, 2) ? m->tick : 3 * T / 2);
 			extend(&m->stopped_until[server], until);
 			if (chance(m, 2))
 			{
-				for (int i = 1; i < NSERVERS; i++)
+				for (int i = 0; i < NSERVERS; i++)
 				{
 					e.server = i;
 					e.stamp = until + T;
@@ -631,6 +726,15 @@ fault(Model *m)
 		case 7:					/* the worker hangs */
 			extend(&m->stopped_until[CLIENT], m->now + between(m, ZKL_MS(10), T / 2));
 			break;
+		case 8:
+			elect(m, follower, T);
+			break;
+		case 9:					/* an operator changes maxSessionTimeout */
+			m->granted[server] = chance(m, 2) ? m->wanted : between(m, MAX(2 * m->tick, m->wanted / 4), m->wanted);
+			break;
+		default:
+			stall_in_a_row(m, T);
+			break;
 	}
 }
 
@@ -638,7 +742,7 @@ fault(Model *m)
 static void
 at_expiry(Model *m, Rule *rule)
 {
-	if (m->my_session == m->session && rule->deadline > m->now)
+	if (m->my_session == m->session && !m->shrinking && rule->deadline > m->now)
 		rule->shared++;
 }
 
@@ -663,6 +767,16 @@ at_client_heartbeat(Model *m, Event e)
 	schedule(m, AT_CLIENT_HEARTBEAT, CLIENT,
 			 m->now + zkl_lease_period(T, m->lease.tick) +
 			 between(m, 0, ZKL_MS(10)), next);
+	if (chance(m, 8))
+		schedule(m, AT_CLIENT_MARK, CLIENT, m->now + between(m, 0, ZKL_MS(100)), next);
+}
+
+/* A heartbeat between the regular ones. */
+static void
+at_client_mark(Model *m, Event e)
+{
+	if (e.connection == m->connection)
+		heartbeat(m);
 }
 
 /* The worker looks whether the server has been silent for too long, and goes to another. */
@@ -675,7 +789,7 @@ at_client_watchdog(Model *m)
 	schedule(m, AT_CLIENT_WATCHDOG, CLIENT, m->now + ZKL_MS(100), next);
 	if (m->connected ?
 		m->waiting_since > 0 && m->now - m->waiting_since > T / 4 :
-		m->now - m->handshake > (T ? T : m->granted[LEADER]) / 4)
+		m->now - m->handshake > (T ? T : m->wanted) / 4)
 		connect_to(m, (m->server + 1) % NSERVERS);
 }
 
@@ -690,20 +804,14 @@ at_client_ack(Model *m, Event e)
 		return;
 	m->acks++;
 	m->waiting_since = 0;
-	set_later(&m->naive, e.stamp + T);
-	set_later(&m->unguarded, e.stamp + T - zkl_lease_margin(&m->lease, m->now));
-	if (m->now - e.stamp <= T / 4 && e.stamp > m->lease.stalled_until)
-	{
-		ZklTime		half = zkl_lease_half_tick(T, m->lease.tick);
-		ZklTime		gap = zkl_lease_gap(&m->lease, m->now);
-
-		set_later(&m->measured, e.stamp + T - (gap > half ? gap : half) -
-				  zkl_epsilon(T, 0));
-	}
+	set_later(&m->rules[NAIVE], e.stamp + T);
+	set_later(&m->rules[MARGIN], margin_acked(&m->margin, T, m->lease.tick, e.stamp, m->now));
+	zkl_lease_acked(&m->rising, e.stamp, m->now);
+	m->rules[LATEST_TIMEOUT].deadline = m->rising.deadline;
 	was = m->lease.deadline;
 	if (zkl_lease_acked(&m->lease, e.stamp, m->now) && was != 0 && m->now >= was)
 		m->lapses++;
-	m->rule.deadline = m->lease.deadline;
+	m->rules[CHAIN].deadline = m->lease.deadline;
 }
 
 /* The server has answered, but acknowledged nothing. */
@@ -722,8 +830,8 @@ at_client_expired(Model *m, Event e)
 		return;
 	m->my_session = 0;
 	zkl_lease_end(&m->lease);
-	m->rule.deadline = m->naive.deadline = 0;
-	m->unguarded.deadline = m->measured.deadline = 0;
+	for (int i = 0; i < NRULES; i++)
+		m->rules[i].deadline = 0;
 	connect_to(m, (int) between(m, 0, NSERVERS - 1));
 }
 
@@ -737,30 +845,27 @@ at_client_connected(Model *m, Event e)
 	if (e.connection != m->connection)
 		return;
 	m->connected = true;
+	m->my_epoch = e.epoch;
+	m->my_timeout = e.timeout;
 	if (m->my_session == 0)
 	{
 		m->my_session = e.session;
 		zkl_lease_start(&m->lease, e.timeout, m->lease.tick);
-		zkl_lease_sent(&m->lease, m->handshake);
+		m->rising = m->lease;
 	}
-	else
+	zkl_lease_connected(&m->lease, e.timeout, m->handshake);
+	zkl_lease_connected(&m->rising, e.timeout, m->handshake);
+	m->rising.timeout = e.timeout;
+	m->rules[CHAIN].deadline = m->lease.deadline;
+	m->rules[LATEST_TIMEOUT].deadline = m->rising.deadline;
+	if (e.timeout < T)
 	{
-		zkl_lease_reconnected(&m->lease, e.timeout, m->handshake);
-		m->rule.deadline = m->lease.deadline;
-		if (e.timeout < T)
-		{
-			/* let the others know as much as the rule does */
-			ZklTime		lowered = m->handshake + e.timeout;
-
-			if (m->naive.deadline > lowered)
-				m->naive.deadline = lowered;
-			lowered -= zkl_lease_margin(&m->lease, m->now);
-			if (m->unguarded.deadline > lowered)
-				m->unguarded.deadline = lowered;
-			if (m->measured.deadline > lowered)
-				m->measured.deadline = lowered;
-		}
+		/* a shorter timeout is not what these are to fail on */
+		m->rules[NAIVE].deadline = m->rules[MARGIN].deadline = 0;
 	}
+	m->margin.nsent = 0;
+	m->margin.slowest = m->margin.slowest_before = 0;
+	margin_sent(&m->margin, m->handshake);
 	m->shrinking = false;
 	next.connection = m->connection;
 	schedule(m, AT_CLIENT_HEARTBEAT, CLIENT, m->now, next);
@@ -774,7 +879,7 @@ at_leader_write(Model *m, Event e)
 
 	if (e.session == m->session && m->alive)
 		propose(m, e);
-	else if (e.server == LEADER)
+	else if (e.server == m->leader)
 		to_client(m, AT_CLIENT_EXPIRED, e);
 	else
 	{
@@ -795,7 +900,7 @@ at_server_write(Model *m, Event e)
 		return;
 	if (m->pongs)
 		to_client(m, AT_CLIENT_PONG, e);
-	if (e.server != LEADER)
+	if (e.server != m->leader)
 	{
 		m->pending[e.server] = e.timeout;
 		to_leader(m, e.server, AT_LEADER_WRITE, e);
@@ -809,7 +914,7 @@ at_server_write(Model *m, Event e)
 static void
 at_leader_commit(Model *m, Event e)
 {
-	if (e.server == LEADER)
+	if (e.server == m->leader)
 		to_client(m, AT_CLIENT_ACK, e);
 	else
 		to_follower(m, e.server, AT_FOLLOWER_COMMIT, e);
@@ -832,6 +937,7 @@ at_leader_hello(Model *m, Event e)
 			return;
 		m->session++;
 		m->alive = true;
+		m->created_timeout = e.timeout;
 		e.session = m->session;
 		memset(m->pending, 0, sizeof(m->pending));
 	}
@@ -839,15 +945,17 @@ at_leader_hello(Model *m, Event e)
 	{
 		e.stamp = -1;
 	}
-	else if (e.timeout < m->lease.timeout)
+	else if (e.timeout < m->my_timeout)
 	{
+		/* no rule can know of this before the reply; doc/guarantees.md says so */
 		if (e.connection != m->connection)
 			return;
 		m->shrinking = true;
 	}
+	e.epoch = m->epoch;
 	if (e.stamp >= 0)
 		touch(m, e.session, e.timeout);
-	if (e.server != LEADER)
+	if (e.server != m->leader)
 		to_follower(m, e.server, AT_FOLLOWER_WELCOME, e);
 	else
 		to_client(m, e.stamp < 0 ? AT_CLIENT_EXPIRED : AT_CLIENT_CONNECTED, e);
@@ -857,7 +965,7 @@ at_leader_hello(Model *m, Event e)
 static void
 at_server_hello(Model *m, Event e)
 {
-	if (e.server != LEADER)
+	if (e.server != m->leader)
 	{
 		to_leader(m, e.server, AT_LEADER_HELLO, e);
 		return;
@@ -877,14 +985,15 @@ static void
 at_leader_ping(Model *m)
 {
 	Event		ping = {0};
-	Event		next = {0};
+	Event		next = {.epoch = m->epoch};
 
-	for (int f = 1; f < NSERVERS; f++)
+	for (int f = 0; f < NSERVERS; f++)
 	{
 		ping.server = f;
-		to_follower(m, f, AT_FOLLOWER_PING, ping);
+		if (f != m->leader)
+			to_follower(m, f, AT_FOLLOWER_PING, ping);
 	}
-	schedule(m, AT_LEADER_PING, LEADER,
+	schedule(m, AT_LEADER_PING, m->leader,
 			 m->now + m->tick / 2 + between(m, 0, ZKL_MS(2)), next);
 }
 
@@ -914,11 +1023,8 @@ at_leader_expiry(Model *m, Event e)
 		return;
 	m->alive = false;
 	m->expired = m->now;
-	at_expiry(m, &m->rule);
-	at_expiry(m, &m->naive);
-	at_expiry(m, &m->unguarded);
-	at_expiry(m, &m->measured);
-	m->shrinking = false;
+	for (int i = 0; i < NRULES; i++)
+		at_expiry(m, &m->rules[i]);
 	m->expiries++;
 }
 
@@ -935,10 +1041,16 @@ at_fault(Model *m, Event e)
 static void
 happen(Model *m, Event e)
 {
+	/* what an earlier leader and its followers had not sent to the client is lost */
+	if (e.process != CLIENT && e.epoch != 0 && e.epoch != m->epoch)
+		return;
 	switch (e.type)
 	{
 		case AT_CLIENT_HEARTBEAT:
 			at_client_heartbeat(m, e);
+			break;
+		case AT_CLIENT_MARK:
+			at_client_mark(m, e);
 			break;
 		case AT_CLIENT_WATCHDOG:
 			at_client_watchdog(m);
@@ -999,8 +1111,7 @@ judge(Model *m, Rule *rule)
 {
 	ZklTime		earliest = m->alive ? m->touched + m->touched_timeout : m->expired;
 
-	if (m->my_session == 0 || m->my_session != m->session ||
-		(m->alive && m->shrinking))
+	if (m->my_session == 0 || m->my_session != m->session || m->shrinking)
 		return;
 	if (rule->deadline > earliest)
 	{
@@ -1013,7 +1124,7 @@ judge(Model *m, Rule *rule)
 /* Let "length" pass with these parameters; adds to the counts in "total". */
 static void
 simulate(Model *total, uint64_t seed, bool faults, ZklTime T, ZklTime tick,
-		 bool tick_known, bool shrink, ZklTime length)
+		 bool tick_known, ZklTime length)
 {
 	Model		m;
 	Event		e = {0};
@@ -1027,12 +1138,11 @@ simulate(Model *total, uint64_t seed, bool faults, ZklTime T, ZklTime tick,
 	m.usual_delay = between(&m, 200, ZKL_MS(20));
 	for (int i = 0; i < NSERVERS; i++)
 		m.granted[i] = T;
-	if (shrink)
-		m.granted[2] = T / 2 > 2 * tick ? T / 2 : 2 * tick;
+	m.wanted = T;
 	m.now = SEC(1000);
 	zkl_lease_start(&m.lease, 0, tick_known ? tick : 0);
 
-	schedule(&m, AT_LEADER_PING, LEADER, m.now + between(&m, 0, tick / 2), e);
+	begin_epoch(&m);
 	schedule(&m, AT_CLIENT_WATCHDOG, CLIENT, m.now + ZKL_MS(100), e);
 	if (faults)
 		schedule(&m, FAULT, -1, m.now + T, e);
@@ -1049,8 +1159,7 @@ simulate(Model *total, uint64_t seed, bool faults, ZklTime T, ZklTime tick,
 			 * and its ping may come first.
 			 */
 			e.at = m.stopped_until[e.process];
-			if (e.type == AT_LEADER_PING ||
-				(e.type == AT_LEADER_EXPIRY && chance(&m, 2)))
+			if ((e.type == AT_LEADER_PING || e.type == AT_LEADER_EXPIRY) && chance(&m, 2))
 				e.order = 0;
 			push(&m, &e);
 			continue;
@@ -1058,10 +1167,8 @@ simulate(Model *total, uint64_t seed, bool faults, ZklTime T, ZklTime tick,
 		m.now = e.at;
 		happen(&m, e);
 		m.events++;
-		judge(&m, &m.rule);
-		judge(&m, &m.naive);
-		judge(&m, &m.unguarded);
-		judge(&m, &m.measured);
+		for (int i = 0; i < NRULES; i++)
+			judge(&m, &m.rules[i]);
 	}
 	free(m.heap);
 
@@ -1073,10 +1180,9 @@ simulate(Model *total, uint64_t seed, bool faults, ZklTime T, ZklTime tick,
 		if (m.what.worst > total->what.worst) \
 			total->what.worst = m.what.worst; \
 	} while (0)
-	WORST(rule);
-	WORST(naive);
-	WORST(unguarded);
-	WORST(measured);
+	for (int i = 0; i < NRULES; i++)
+		WORST(rules[i]);
+	ADD(elections);
 	ADD(acks);
 	ADD(expiries);
 	ADD(reconnects);
@@ -1088,15 +1194,15 @@ static void
 report(const char *what, const Model *m)
 {
 	printf("# %s: %" PRId64 " events, %" PRId64 " acknowledgements, %" PRId64
-		   " connections, %" PRId64 " expiries, %" PRId64 " times back from a lapse\n",
-		   what, m->events, m->acks, m->reconnects, m->expiries, m->lapses);
+		   " connections, %" PRId64 " elections, %" PRId64 " expiries, %" PRId64 " times back from a lapse\n",
+		   what, m->events, m->acks, m->reconnects, m->elections, m->expiries, m->lapses);
 #define REPORT(name, rule) \
 	printf("#   %-28s too late %7" PRId64 " times, by up to %6.3f s; expired before it %" PRId64 " times\n", \
 		   name, (rule).wrong, (double) (rule).worst / 1e6, (rule).shared)
-	REPORT("the rule", m->rule);
-	REPORT("sent + T", m->naive);
-	REPORT("without stall guard", m->unguarded);
-	REPORT("max(h, half tick) + epsilon", m->measured);
+	REPORT("the rule", m->rules[CHAIN]);
+	REPORT("sent + T", m->rules[NAIVE]);
+	REPORT("the margin of 1.3", m->rules[MARGIN]);
+	REPORT("the latest timeout", m->rules[LATEST_TIMEOUT]);
 }
 
 static const int ticks[] = {500, 1000, 2000, 3000};
@@ -1129,23 +1235,22 @@ test_simulation(void)
 	{
 		ZklTime		T = ZKL_MS(check_between(&seed, 4000, 30000));
 		ZklTime		tick = pick_tick(&seed, T);
-		int64_t		before_wrong = usual.rule.wrong;
+		int64_t		before_wrong = usual.rules[CHAIN].wrong;
 		uint64_t	run_seed = check_random(&seed);
 		bool		known = check_between(&seed, 0, 1) == 1;
-		bool		shrink = check_between(&seed, 0, 3) == 0;
 
-		simulate(&usual, run_seed, true, T, tick, known, shrink, run);
-		if (usual.rule.wrong > before_wrong && before_wrong == 0)
-			printf("# first in the run of seed %" PRIu64 ", T %.3f, tick %.1f %s%s\n",
+		simulate(&usual, run_seed, true, T, tick, known, run);
+		if (usual.rules[CHAIN].wrong > before_wrong && before_wrong == 0)
+			printf("# first in the run of seed %" PRIu64 ", T %.3f, tick %.1f %s\n",
 				   run_seed, (double) T / 1e6, (double) tick / 1e6,
-				   known ? "known" : "unknown", shrink ? ", shrinking" : "");
+				   known ? "known" : "unknown");
 	}
 	report("faults", &usual);
-	CHECK_INT(usual.rule.wrong, 0, "the deadline was never later than the leader's earliest expiry");
-	CHECK_INT(usual.rule.shared, 0, "and no expiry came before it");
-	CHECK(usual.naive.wrong > 0, "while sent + T would have been");
-	CHECK(usual.unguarded.wrong > 0, "and so would the rule without its stall guard");
-	CHECK(usual.measured.wrong > 0, "and max(h, half tick)");
+	CHECK_INT(usual.rules[CHAIN].wrong, 0, "the deadline was never later than the leader's earliest expiry");
+	CHECK_INT(usual.rules[CHAIN].shared, 0, "and no expiry came before it");
+	CHECK(usual.rules[NAIVE].wrong > 0, "while sent + T would have been");
+	CHECK(usual.rules[MARGIN].wrong > 0, "and so would the margin of 1.3");
+	CHECK(usual.rules[LATEST_TIMEOUT].wrong > 0, "and the chain with a timeout that can rise");
 	CHECK(usual.expiries > length / SEC(3600) && usual.acks > 100 * usual.expiries,
 		  "the model both expires and lives");
 
@@ -1158,12 +1263,12 @@ test_simulation(void)
 			{
 				if (2 * ZKL_MS(ticks[i]) <= T)
 					simulate(&healthy, check_random(&seed), false, T,
-							 ZKL_MS(ticks[i]), known, false, SEC(60));
+							 ZKL_MS(ticks[i]), known, SEC(60));
 			}
 		}
 	}
 	report("healthy", &healthy);
-	CHECK_INT(healthy.rule.wrong, 0, "nor in a healthy network");
+	CHECK_INT(healthy.rules[CHAIN].wrong, 0, "nor in a healthy network");
 	CHECK_INT(healthy.lapses, 0, "where the lease never lapses");
 	CHECK_INT(healthy.expiries, 0, "and nothing expires");
 }
@@ -1172,11 +1277,10 @@ int
 main(void)
 {
 	test_derived();
-	test_timeline();
+	test_lengths();
+	test_chain();
 	test_acks();
-	test_stall_guard();
 	test_reconnect();
-	test_gaps();
 	test_simulation();
 	return check_done();
 }
