@@ -290,6 +290,9 @@ typedef struct ZklContenderRow
 	int64_t		created;		/* ms since 1970, the coordinator's clock; 0 =
 								 * not known */
 	bool		ours;			/* made by a zklock server */
+	bool		foreign;		/* QUEUE: known to be another client's. If
+								 * neither is set, it can be a zklock server's
+								 * whose data was overwritten */
 	ZklNodeData data;			/* what it says about itself */
 } ZklContenderRow;
 

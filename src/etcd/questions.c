@@ -261,6 +261,7 @@ add_row(Etcd *etcd, ZklAnswer *rows, const char *lock, const EtcdKv *kv)
 	etcd_prefix(etcd, lock, prefix);
 	show_node(kv, strlen(prefix), row->contender);
 	row->ours = zkl_nodedata_read((char *) kv->value.data, kv->value.len, &row->data);
+	row->foreign = !row->ours && etcd_session_of(row->contender, &place) == 0;
 	row->kind = kind_of(row, is_semaphore(lock));
 	row->place = row->token = kv->create_revision;
 	/* a server's lease changes, its session does not */

@@ -20,6 +20,7 @@ static void begin(Zk *zk, int place, ZklTime now);
 static void on_reply(Zk *zk, ZklOp *op, ZklTime now);
 static void on_list(Zk *zk, ZklOp *op, ZklTime now);
 static void on_row(Zk *zk, ZklOp *op, ZklTime now);
+static void on_members(Zk *zk, ZklOp *op, ZklTime now);
 static void on_holder_list(Zk *zk, ZklOp *op, ZklTime now);
 static void on_holder(Zk *zk, ZklOp *op, ZklTime now);
 
@@ -336,13 +337,85 @@ on_list(Zk *zk, ZklOp *op, ZklTime now)
 		zk_asked_answer(zk, op->place, op->rc);
 }
 
+/* Does the answer have a contender whose data does not name a zklock server? */
+static bool
+has_unknown_owner(const ZklAnswer *answer)
+{
+	for (int i = 0; i < answer->nrows; i++)
+	{
+		if (answer->rows[i].token != 0 && !answer->rows[i].ours)
+			return true;
+	}
+	return false;
+}
+
+/*
+ * Any client can overwrite a contender's data, as Curator's Revoker does, but not its session. A zklock
+ * server creates its member node before any contender, so the list of members tells whose it is.
+ */
+static void
+list_members(Zk *zk, int place, ZklTime now)
+{
+	Asked	   *asked = &zk->asked[place];
+	char		path[ZKL_PATH_SIZE];
+	ZklOp	   *op;
+
+	if (zk->link != LINK_CONNECTED)
+	{
+		asked->begun = false;	/* asked again on the next connection */
+		return;
+	}
+	op = zk_op(zk, on_members, -1, now);
+	op->place = place;
+	op->turn = asked->turn;
+	op->want_names = op->want_all = true;
+	snprintf(path, sizeof(path), "%s/.zklock", zk->target.root);
+	asked->begun = zk_sent(zk, zkl_send_list(op, path, false), now);
+}
+
+static bool
+has_member(const ZklOp *members, int64_t session)
+{
+	const char *name = members->names;
+
+	for (int i = 0; i < members->nnames; i++, name += strlen(name) + 1)
+	{
+		const char *dash = strrchr(name, '-');
+
+		if (dash != NULL && session != 0 && zkl_member_session(dash, "") == session)
+			return true;
+	}
+	return false;
+}
+
+static void
+on_members(Zk *zk, ZklOp *op, ZklTime now)
+{
+	Asked	   *asked = zk_asked_of(zk, op, op->place);
+
+	(void) now;
+	if (asked == NULL)
+		return;
+
+	/* A list without this server's own member proves nothing. */
+	if (op->rc == ZKL_RC_OK && has_member(op, zk->session))
+	{
+		for (int i = 0; i < asked->answer->nrows; i++)
+		{
+			ZklContenderRow *row = &asked->answer->rows[i];
+
+			row->foreign = !row->ours && !has_member(op, row->session);
+		}
+	}
+	zk_asked_answer(zk, op->place, ZKL_RC_OK);
+}
+
 static void
 on_row(Zk *zk, ZklOp *op, ZklTime now)
 {
 	int			place = op->place / ZKL_ANSWER_ROWS;
 	Asked	   *asked = zk_asked_of(zk, op, place);
 
-	(void) now;
 	if (asked == NULL)
 		return;
 	if (op->rc == ZKL_RC_OK)
@@ -361,7 +434,11 @@ on_row(Zk *zk, ZklOp *op, ZklTime now)
 		return;
 	}
 	assert(asked->pending > 0);
-	if (--asked->pending == 0)
+	if (--asked->pending > 0)
+		return;
+	if (asked->question.kind == ZKL_QUESTION_QUEUE && has_unknown_owner(asked->answer))
+		list_members(zk, place, now);
+	else
 		zk_asked_answer(zk, place, ZKL_RC_OK);
 }
 

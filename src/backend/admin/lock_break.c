@@ -41,8 +41,8 @@ typedef struct Break
 	int			nholding;
 	StringInfoData holders;		/* for messages: who they are; UTF-8 */
 	int			patience;		/* ms */
-	const char *stubborn;		/* a server of ours that has not let go, or
-								 * NULL */
+	const ZklContenderRow *stubborn;	/* a holder that has not let go and
+										 * must not be removed, or NULL */
 	bool		removed;		/* a contender was removed */
 } Break;
 
@@ -113,10 +113,10 @@ ask_holder(Break *brk, const ZklContenderRow *row)
 	(void) zkl_inquire(&question, false, INQUIRY_TIMEOUT_MS);
 
 	/*
-	 * where the Revoker has written it may be ours, and say so as soon as it
-	 * is connected
+	 * where another client has written it may be ours, and say so as soon as
+	 * it is connected
 	 */
-	if (row->ours || strcmp(row->data.server, ZKL_REVOKE_BYTES) == 0)
+	if (!row->foreign || strcmp(row->data.server, ZKL_REVOKE_BYTES) == 0)
 		brk->patience = Max(brk->patience,
 							Min(row->ours ? row->data.timeout : zkl_session_timeout_to_ask(),
 								ZKL_SESSION_TIMEOUT_MAX_MS) / 4 * 5);
@@ -132,6 +132,7 @@ look_whose(Break *brk, ZklContenderRow *row, const ZklContenderRow *now)
 	if (row->ours || !now->ours)
 		return;
 	row->ours = true;
+	row->foreign = false;
 	row->data = now->data;
 	describe_holders(brk);
 	ask_holder(brk, row);
@@ -180,8 +181,8 @@ wait_until_gone(Break *brk)
 /*
  * A zklock server gives a lock up as soon as nothing can commit under it any more, and the
  * coordinator frees that of one that is gone. Whatever keeps it, its contender must not be
- * removed: a commit that has passed its check would be overtaken. That of another client
- * is removed.
+ * removed: a commit that has passed its check would be overtaken. Only one that is known to
+ * be another client's is removed.
  */
 static void
 remove_holders(Break *brk)
@@ -193,9 +194,9 @@ remove_holders(Break *brk)
 
 		if (!brk->holding[i] || row->token == 0)
 			continue;
-		if (row->ours)
+		if (!row->foreign)
 		{
-			brk->stubborn = row->data.server;
+			brk->stubborn = row;
 			continue;
 		}
 		strlcpy(question.name, brk->name, sizeof(question.name));
@@ -209,13 +210,20 @@ remove_holders(Break *brk)
 static void
 raise_not_broken(const Break *brk)
 {
+	if (brk->stubborn != NULL && !brk->stubborn->ours)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_IN_USE),
+				 errmsg("%s could not be taken from its holder within %d ms", zkl_lock_label(brk->name),
+						brk->patience),
+				 errdetail("The holder's data was overwritten, but the holder may be a zklock server whose lease is current."),
+				 errhint("Try again with a longer patience. The lock is released when that server responds, or when its session times out.")));
 	if (brk->stubborn != NULL)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_IN_USE),
 				 errmsg("%s could not be taken from %s within %d ms", zkl_lock_label(brk->name),
 						zkl_text_for_message(brk->holders.data), brk->patience),
 				 errdetail("Server \"%s\" did not release the lock on request. Either a commit under the lock is still in progress, or the zklock worker of that server is not responding.",
-						   zkl_text_for_message(brk->stubborn)),
+						   zkl_text_for_message(brk->stubborn->data.server)),
 				 errhint("On that server, check the holder's wait event in pg_stat_activity and the worker's state in zk_session. End the wait, or terminate the zklock worker.")));
 	ereport(ERROR,
 			(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
