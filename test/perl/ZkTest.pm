@@ -244,14 +244,15 @@ sub move_to
 sub wait_for_full_lease
 {
 	my ($node) = @_;
-	# what is held back for clocks, and what a follower may be late by
-	my $margin = q{greatest(session_timeout / 10, interval '0.5 s')};
-	$margin .= q{ - current_setting('zklock.server_tick_time')::interval / 2} unless on_etcd();
+	# what is held back for heartbeat periods, for clocks, and for what a follower may be late by
+	my $margin = q{session_timeout / 16 - greatest(session_timeout / 10, interval '0.5 s')};
+	$margin .= q{ - session_timeout / 32 - coalesce(nullif(current_setting('zklock.server_tick_time')::interval, '0') / 2, session_timeout / 4)}
+	  unless on_etcd();
 	wait_for_lease($node);
 	poll_until(
 		sub {
 			$node->safe_psql('postgres', <<"END") eq 't';
-SELECT lease_left > session_timeout * 15 / 16 - $margin - interval '0.2 s'
+SELECT lease_left > session_timeout - $margin - interval '0.2 s'
 FROM zk_session
 END
 		}, 25);

@@ -33,12 +33,12 @@ sub clock_offset
 	return int(($at - time) / 86400 + ($at > time ? 0.5 : -0.5));
 }
 
-# Wait for so many heartbeats, T/16 apart.
+# Wait for heartbeats that take so many times T/16. On ZooKeeper, they are T/32 apart.
 sub wait_for_heartbeats
 {
 	my ($n) = @_;
 	my $before = heartbeats($zk, $node_a);
-	return poll_until(sub { heartbeats($zk, $node_a) >= $before + $n });
+	return poll_until(sub { heartbeats($zk, $node_a) >= $before + (on_etcd() ? $n : 2 * $n) });
 }
 
 # Two transactions that hold a lock and have written: one in a statement, one idle.

@@ -15,7 +15,7 @@ $holder->query(q{BEGIN; SELECT zk_xact_lock_acquire('paused')});
 
 # The worker watches a lock only after it has been held for a while.
 my $heartbeats = sql($node, 'SELECT heartbeats FROM zk_session');
-defined poll_until(sub { sql($node, 'SELECT heartbeats FROM zk_session') > $heartbeats + 6 }) or die 'there are no heartbeats';
+defined poll_until(sub { sql($node, 'SELECT heartbeats FROM zk_session') > $heartbeats + (on_etcd() ? 6 : 12) }) or die 'there are no heartbeats';
 
 my $worker = worker_of($node);
 foreach my $pid ($holder->backend, $worker)

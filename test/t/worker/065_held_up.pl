@@ -5,6 +5,7 @@
 use strict;
 use warnings;
 
+use List::Util qw(max);
 use Test::More;
 use Time::HiRes qw(time clock_gettime);
 use PostgreSQL::Test::Utils qw(slurp_file);
@@ -27,7 +28,7 @@ my $look = ZkTest::Session->new($node);
 sub connects { return $look->query('SELECT connects FROM zk_session'); }
 
 # The thread is held up after the handshake was sent. The ensemble counts from there, so the
-# first heartbeat's answer cannot prove more than handshake + T less the margin. (On etcd there is
+# first heartbeat's answer cannot prove more than handshake + T less epsilon. (On etcd there is
 # neither a thread nor a handshake.)
 foreach my $ms (on_etcd() ? () : (700, 1500))
 {
@@ -38,7 +39,7 @@ foreach my $ms (on_etcd() ? () : (700, 1500))
 	ok(defined poll_until(sub { connects() > $before }), "held up for $ms ms after a handshake: connected");
 	unlink $delay;
 	my $sent = slurp_file("$delay.sent") / 1e6;
-	my $latest = 0;
+	my ($latest, $excess) = (0, -$timeout);
 	my $until = time + 0.3;
 	while (time < $until)
 	{
@@ -46,11 +47,12 @@ foreach my $ms (on_etcd() ? () : (700, 1500))
 		my $asked = clock_gettime(CLOCK_BOOTTIME);
 		my $left = $look->query('SELECT extract(epoch FROM lease_left) FROM zk_session');
 		my $deadline = $asked + ($left || 0);
-		$latest = $deadline if $deadline > $latest;
+		$latest = max($latest, $deadline);
+		# later heartbeats can prove a time that is half a tick and a period ago
+		my $proven = max($sent, clock_gettime(CLOCK_BOOTTIME) - $tick / 2 - $timeout / 32);
+		$excess = max($excess, $deadline - ($proven + $timeout - $timeout / 10));
 	}
-	# heartbeats sent since may count by themselves; the gap to the handshake counts always
-	my $allowed = $sent + $timeout - $tick / 2 - $timeout / 10 + 0.3;
-	cmp_ok($latest, '<', $allowed, "held up for $ms ms after a handshake: no lease beyond what the handshake proves")
+	cmp_ok($excess, '<', 0.05, "held up for $ms ms after a handshake: no lease beyond what the handshake proves")
 	  or diag sprintf 'deadline = handshake + %.2f s', $latest - $sent;
 	cmp_ok($latest, '>', $sent, 'and there is one');
 }

@@ -21,10 +21,11 @@ sub outage
 	$cause->();
 	poll_until(sub { log_since($node, $start) =~ /lease lapsed/ && session('state') eq 'connecting' }) // die 'no lapse';
 
-	# 30 heartbeats are about two session timeouts, in which every server is tried again.
+	# So many heartbeats are about two session timeouts, in which every server is tried again.
+	my $heartbeats = on_etcd() ? 30 : 60;
 	my $offset = -s $node->logfile;
 	my %states;
-	ok(defined poll_until(sub { $states{ session('state') } = 1; session('heartbeat_failures') >= $failures + 30 }),
+	ok(defined poll_until(sub { $states{ session('state') } = 1; session('heartbeat_failures') >= $failures + $heartbeats }),
 		"$what: failed heartbeats are counted");
 	is(join(',', sort keys %states), 'connecting', "$what: the state stays connecting");
 	isnt(session('trouble'), '', "$what: trouble has a cause");
