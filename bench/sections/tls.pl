@@ -28,11 +28,13 @@ sub section_tls
 		my $r = take_turns($runs, zklock => sub { return zklock($secure, 'own', $clients, @_) }, peer => $measure_peer);
 		my @ratios = ratios($r, 'zklock', 'peer', $field);
 		my ($ours, $theirs) = map { figure_of($field, $r->{$_}) } qw(zklock peer);
-		tell_users($heading, $what, $ours, "$peer: $theirs", \@ratios);
+		# The page has the throughput without TLS already, from another measurement.
+		tell_users($heading, $what, $field eq 'rate' ? ('', $peer) : ($ours, "$peer: $theirs"), \@ratios);
 		figure("$what, with TLS: compared with $peer", "$ours, $peer $theirs", \@ratios);
 		cost("$what, ZooKeeper with TLS", $r->{zklock});
 	}
-	explain($heading, 'One node serves both ports. The TLS clients present a certificate.');
+	explain($heading, 'One node serves both ports. The TLS clients present a certificate. '
+		  . 'The throughput is given only as a ratio, because absolute figures of separate measurements are not comparable.');
 	$_->stop foreach $secure, $plain;
 	stop_ensembles($zk);
 	return;
