@@ -2,8 +2,8 @@
 --
 -- postgres_fdw uses REPEATABLE READ remotely, so the newer of two conflicting writers may get 40001.
 
-IMPORT FOREIGN SCHEMA public LIMIT TO (inbox) FROM SERVER accounts INTO accounts;
+IMPORT FOREIGN SCHEMA public LIMIT TO (inbox) FROM SERVER books INTO books;
 
 SELECT zk_lock_acquire('billing/nightly');
-INSERT INTO accounts.inbox VALUES ('through postgres_fdw', zk_fencing_token('billing/nightly'));
+INSERT INTO books.inbox VALUES ('through postgres_fdw', zk_fencing_token('billing/nightly'));
 SELECT zk_lock_release('billing/nightly');

@@ -1,8 +1,10 @@
 -- job_server.sql - a server of the nightly job in doc/scheduled-jobs.md.
 --
--- Run it on each server, after job_target.sql, as a superuser in the database that cron.database_name names:
+-- Run it on each primary, after job_target.sql, as a superuser in the database that cron.database_name names:
 --
 --   psql -v target_host=ledger.example -v target_port=5432 -f job_server.sql postgres
+--
+-- A standby receives all this by replication, and runs no jobs until it is promoted.
 
 \set ON_ERROR_STOP on
 
@@ -13,15 +15,16 @@ CREATE EXTENSION IF NOT EXISTS zklock;
 CREATE EXTENSION IF NOT EXISTS pg_cron;
 CREATE EXTENSION IF NOT EXISTS postgres_fdw;
 
-CREATE ROLE billing LOGIN PASSWORD 'change me';
+SELECT $$CREATE ROLE billing LOGIN PASSWORD 'change me'$$
+WHERE NOT EXISTS (SELECT FROM pg_roles WHERE rolname = 'billing') \gexec
 SELECT zk_grant('billing', 'job');
 GRANT USAGE ON SCHEMA cron TO billing;
 
-CREATE TABLE orders (at timestamptz, amount numeric);
-GRANT SELECT ON orders TO billing;
-
+-- The host must be the target's direct endpoint, or a pooler in session mode. With target_session_attrs,
+-- a connection that reaches a standby fails, and the next call connects anew.
 CREATE SERVER ledger FOREIGN DATA WRAPPER postgres_fdw
-	OPTIONS (host :'target_host', port :'target_port', dbname 'accounts', connect_timeout '10');
+	OPTIONS (host :'target_host', port :'target_port', dbname 'accounts', connect_timeout '10',
+		target_session_attrs 'read-write');
 GRANT USAGE ON FOREIGN SERVER ledger TO billing;
 CREATE SCHEMA ledger AUTHORIZATION billing;
 
@@ -29,13 +32,19 @@ SET ROLE billing;
 
 -- postgres_fdw refuses an ordinary role unless the target requires this password.
 CREATE USER MAPPING FOR CURRENT_USER SERVER ledger OPTIONS (user 'billing', password 'change me');
-IMPORT FOREIGN SCHEMA public LIMIT TO (zk_fence_remote, entry) FROM SERVER ledger INTO ledger;
+IMPORT FOREIGN SCHEMA zk LIMIT TO (zk_fence_remote) FROM SERVER ledger INTO ledger;
+IMPORT FOREIGN SCHEMA public LIMIT TO (orders, entry) FROM SERVER ledger INTO ledger;
 
-CREATE PROCEDURE ledger.bill(tick timestamptz) LANGUAGE sql AS $$
+-- Adds up the day before the tick. It uses the tick, not now(), because a missed night can run days later.
+CREATE PROCEDURE ledger.bill(tick timestamptz) LANGUAGE plpgsql AS $$
+DECLARE
+	billed_day date := (tick AT TIME ZONE 'Europe/Berlin')::date - 1;
+	day_start timestamptz := billed_day::timestamp AT TIME ZONE 'Europe/Berlin';
+	day_end timestamptz := (billed_day + 1)::timestamp AT TIME ZONE 'Europe/Berlin';
+BEGIN
 	INSERT INTO ledger.entry
-	SELECT (tick AT TIME ZONE 'Europe/Berlin')::date, sum(amount) FROM orders
-	WHERE (at AT TIME ZONE 'Europe/Berlin')::date = (tick AT TIME ZONE 'Europe/Berlin')::date - 1;
-$$;
+	SELECT billed_day, coalesce(sum(amount), 0) FROM ledger.orders WHERE at >= day_start AND at < day_end;
+END $$;
 
 SELECT cron.schedule('billing', '* * * * *', $$
 	CALL zk_job_run_due('billing/nightly', 'CALL ledger.bill($1)', target => 'ledger.zk_fence_remote') $$);

@@ -14,7 +14,7 @@ BEGIN
 	FOR night IN SELECT generate_series(zk_fence_once_last('billing/nightly') + interval '24 hours', now(), '24 hours') LOOP
 		SELECT zk_fence_once('billing/nightly', night, zk_fencing_token('billing/nightly')) INTO mine;
 		IF mine THEN
-			INSERT INTO ledger VALUES (format('%s was billed', night));
+			INSERT INTO journal VALUES (format('%s was billed', night));
 		END IF;
 		COMMIT;
 	END LOOP;

@@ -5,6 +5,6 @@
 BEGIN;
 SELECT zk_fence_once('billing/nightly', date_trunc('day', now(), 'UTC'), zk_fencing_token('billing/nightly')) AS mine \gset
 \if :mine
-INSERT INTO ledger VALUES ('the night was billed');
+INSERT INTO journal VALUES ('the night was billed');
 \endif
 COMMIT;

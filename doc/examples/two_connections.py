@@ -4,15 +4,15 @@ import psycopg2
 
 jobs = psycopg2.connect("host=jobs.example dbname=jobs")
 jobs.autocommit = True
-accounts = psycopg2.connect("host=ledger.example dbname=accounts user=billing")
+books = psycopg2.connect("host=books.example dbname=books user=clerk")
 
 with jobs.cursor() as c:
     c.execute("SELECT zk_lock_acquire('billing/nightly')")
     token = c.fetchone()[0]
 try:
-    with accounts, accounts.cursor() as c:  # one transaction
+    with books, books.cursor() as c:  # one transaction
         c.execute("SELECT zk_fence_check('billing/nightly', %s)", (token,))
-        c.execute("INSERT INTO ledger VALUES ('from Python')")
+        c.execute("INSERT INTO journal VALUES ('from Python')")
 finally:
     with jobs.cursor() as c:
         c.execute("SELECT zk_lock_release('billing/nightly')")

@@ -225,7 +225,7 @@ check_hosts(char **newval, void **extra, GucSource source)
 		GUC_check_errmsg("parameter \"%s\" cannot be changed from %s to %s without restarting the server",
 						 "zklock.hosts", coordinator_names[coordinator],
 						 coordinator_names[zkl_hosts_kind(*newval)]);
-		GUC_check_errhint("Stop the jobs on all servers first: until the last server has moved, two servers can hold the same lock. Follow \"Rebuilding the ensemble\" in doc/operations.md of the zklock manual.");
+		GUC_check_errhint("Stop the jobs on all servers first: until the last server has moved, two servers can hold the same lock. Follow \"Rebuilding the coordinator\" in doc/operations.md of the zklock manual.");
 		return false;
 	}
 	return true;

@@ -170,7 +170,7 @@ marked(const ZklEvent *event)
 				(errmsg("zklock: %s counts from a lower number than before", zkl_worker.ops->name),
 				 errdetail("The counter had reached " INT64_FORMAT " and is now at " INT64_FORMAT ".", known,
 						   token),
-				 errhint("If the coordinator was rebuilt or restored, new fencing tokens can be lower than those recorded in zk_fence. See \"Rebuilding the ensemble\" in the manual.")));
+				 errhint("If the coordinator was rebuilt or restored, new fencing tokens can be lower than those recorded in zk_fence. See \"Rebuilding the coordinator\" in the manual.")));
 	if (token != known)
 	{
 		pg_atomic_write_u64(&zkl_shared->mark, token);

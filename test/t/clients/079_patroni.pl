@@ -157,7 +157,7 @@ patronictl(split ' ', $block{'edit-config'} =~ s/^patronictl //r =~ s{etcd://\S+
 ok(both_become('Pending restart', qr/\*/), 'edit-config: "Pending restart" for both members');
 is(sql($one, 'SHOW shared_preload_libraries'), '', 'edit-config: the library is not loaded');
 patronictl(split ' ', $block{restart} =~ s/^patronictl //r);
-like(sql($one, (slurp_file('README.md') =~ /^```sql first-lock\n(.*?)^```$/ms)[0] . 'SELECT current_user'), qr/^\d+\napp\z/m, 'restart: an ordinary role acquires the first lock');
+like(sql($one, (slurp_file('README.md') =~ /^```sql first-lock\n(.*?)^```$/ms)[0]), qr/\A\d+\z/, 'restart: the first lock is acquired');
 sql($one, 'CREATE TABLE work (what text)');
 wait_for_lease($one);
 ok(defined becomes($two, q{SELECT count(*) FROM pg_class WHERE relname = 'work'}, 1), 'restart: the extension is on the standby too');

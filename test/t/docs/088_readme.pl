@@ -1,5 +1,6 @@
 # The code blocks of README.md, doc/install.md and doc/usage.md, as a new user copies them: the settings exist, the
 # examples run, and the grants are enough for the roles that do the work, and no more than that.
+# 680_guides compares the output of the README and the guides.
 
 use strict;
 use warnings;
@@ -14,9 +15,9 @@ sub blocks { my ($page) = @_; return slurp_file("$root/$page") =~ /^```\w+ ([\w-
 my %readme = blocks('README.md');
 my %block = blocks('doc/install.md');
 my %usage = blocks('doc/usage.md');
-is_deeply([ sort keys %readme ], [qw(etcd first-lock job shell zookeeper)], 'the blocks of the README');
-is_deeply([ sort keys %block ], [qw(backend-grants etcd-settings extension grants install ledger-grants packages zookeeper-settings)], 'the blocks of doc/install.md');
-is_deeply([ sort keys %usage ], [qw(downgrade example several wait)], 'the blocks of doc/usage.md');
+is_deeply([ sort keys %readme ], [qw(demo etcd first-lock guard job next-holder schedule shell stale)], 'the blocks of the README');
+is_deeply([ sort keys %block ], [qw(backend-grants etcd-settings extension grants install ledger-grants packages zookeeper zookeeper-settings)],
+	'the blocks of doc/install.md');
 # test/package runs what builds and installs packages; test/fresh is for what needs an empty machine.
 # The blocks "several" and "wait" are run by the tests of those functions.
 
@@ -26,14 +27,18 @@ my $node = PostgreSQL::Test::Cluster->new('a');
 $node->init;
 
 # The README: the settings of its pg_createcluster command, and the first lock right after the start
-my %option = $readme{$kind} =~ / -o ([\w.]+)=(\S+)/g;
+my %option = ($readme{$kind} // $block{$kind}) =~ / -o ([\w.]+)=(\S+)/g;
 my $port = $zk->hosts =~ s/.*://r;
 $option{'zklock.hosts'} =~ s/:\d+$/:$port/ or die 'no address in the README';
 $node->append_conf('postgresql.conf', "$_ = '$option{$_}'") foreach sort keys %option;
 $node->start;
 my $sql = sub { return $node->safe_psql('postgres', $_[0]) };
 $sql->('CREATE DATABASE jobs; CREATE DATABASE accounts');
-like($node->safe_psql('jobs', $readme{'first-lock'} . 'SELECT current_user'), qr/^\d+\napp\z/m, 'an ordinary role acquires the first lock');
+my (undef, $tour, $refusal) = $node->psql('jobs', join '', @readme{qw(first-lock guard next-holder stale)});
+like($tour, qr/\A\d+\nt\n\d+\nt\z/, 'two holders acquire and release the first lock');
+like($refusal, qr/\A[^\n]*ERROR:  fencing token \d+ for "invoices" is stale/, 'and the first one is refused afterwards');
+like($node->safe_psql('jobs', $readme{schedule} . $readme{job}), qr/\A(.+)\ndone\|\1\nnot due\|\z/, 'the first job runs once');
+$node->safe_psql('jobs', q{SELECT zk_job_unschedule('statistics')});
 
 {
 	local @ENV{qw(PGHOST PGDATABASE)} = ($node->host, 'jobs');
@@ -41,7 +46,7 @@ like($node->safe_psql('jobs', $readme{'first-lock'} . 'SELECT current_user'), qr
 	like((run_command([ split ' ', $command =~ s/5440/$node->port/er ]))[0], qr/^\d+$/, 'zklock-run passes a token');
 }
 
-# Its job, with a second database as the target
+# The job of doc/ticks.md beside a stored schedule, with a second database as the target
 $node->safe_psql('accounts', 'CREATE EXTENSION zklock; CREATE TABLE entry (tick timestamptz)');
 $node->safe_psql('jobs', <<"END");
 CREATE EXTENSION postgres_fdw;
@@ -51,14 +56,18 @@ CREATE SCHEMA ledger;
 IMPORT FOREIGN SCHEMA public LIMIT TO (zk_fence_remote, entry) FROM SERVER ledger INTO ledger;
 CREATE PROCEDURE ledger.bill(tick timestamptz) LANGUAGE sql AS 'INSERT INTO ledger.entry VALUES (tick)';
 END
-my $job = sub { return $node->safe_psql('jobs', "SET ROLE app;\n$readme{job}") };
+my $job = sub { return $node->safe_psql('jobs', <<'END') };
+SELECT zk_job_schedule('billing/nightly', '0 2 * * *', 'Europe/Berlin', mode => 'target', timeout => '2 h');
+CALL zk_job_run_due('billing/nightly', 'CALL ledger.bill($1)', target => 'ledger.zk_fence_remote');
+SELECT name, state, last_tick, next_tick, last_caller, last_error FROM zk_jobs WHERE name = 'billing/nightly';
+END
 like($job->(), qr{^not due\|\nbilling/nightly\|idle\|\|[^|]+\|\|\z}m, 'the job waits for its first night');
 $node->safe_psql('jobs', q{SELECT zk_job_skip('billing/nightly', '-infinity')});
 like($job->(), qr{^done\|(.+)\nbilling/nightly\|idle\|\1\|}m, 'with an open tick it runs, and zk_jobs shows that');
 $job->();
 $node->safe_psql('jobs', slurp_file('doc/ticks.md') =~ /^```sql job\n(.*?)^```$/ms);
 is($node->safe_psql('accounts', 'SELECT bool_and(n = 1) FROM (SELECT count(*) AS n FROM entry GROUP BY tick) t'), 't', 'neither a second call nor the zk_job_run of doc/ticks.md repeats the night');
-$sql->('DROP DATABASE jobs WITH (FORCE); DROP ROLE app');
+$sql->('DROP DATABASE jobs WITH (FORCE)');
 
 # doc/install.md
 my $settings = $block{"$kind-settings"};
@@ -73,8 +82,8 @@ $sql->($block{extension} =~ s/^SELECT.*//msr);
 my ($look) = $block{extension} =~ /^(SELECT .*)/m;
 ok(defined poll_until(sub { $sql->($look) =~ /^connected\|127\.0\.0\.1:\d+\|00:00:0[1-9]/ }), 'the look at zk_session says that it works') or diag $sql->($look);
 
-# The first example, with work that takes no minute
-$sql->($usage{example} =~ s/pg_sleep\(60\)/pg_sleep(0)/r);
+# The function of doc/usage.md
+$sql->($usage{example} =~ s/^SELECT nightly.*//mr);
 my @server = map { ZkTest::Session->new($node) } 1, 2;
 $server[0]->query('BEGIN');
 is($server[0]->query('SELECT nightly()'), 'done', 'the first example: who comes first does the work');

@@ -1,4 +1,4 @@
-# The example of doc/scheduled-jobs.md as it stands there: real pg_cron on two servers runs the job
+# Step 3 of doc/scheduled-jobs.md, with its two files: real pg_cron on two servers runs the job
 # as an ordinary role, which logs in to the target with a password. One server starts jobs through
 # libpq, and the other in background workers.
 
@@ -8,6 +8,7 @@ use warnings;
 use File::Basename qw(dirname);
 use PostgreSQL::Test::Utils;
 use Test::More;
+use ZkManual qw(named_blocks);
 use ZkTest;
 
 my $pg_config = $ENV{PGCONFIG} || 'pg_config';
@@ -16,12 +17,14 @@ plan skip_all => 'no pg_cron (package postgresql-NN-cron)' unless -e "$share/ext
 plan skip_all => 'an instrumented server has its own preloaded library' unless ZkTest::Clock->possible;
 
 my $doc = dirname(__FILE__) . '/../../../doc';
-my %block = slurp_file("$doc/scheduled-jobs.md") =~ /^```(?:sql|sh) (\w+)\n(.*?)^```$/msg;
+my %block = named_blocks("$doc/scheduled-jobs.md");
 
-# Run a command of the page in the directory of the examples.
+# Run a file with the command in its header.
 sub run_example
 {
-	my ($node, $command) = @_;
+	my ($node, $file, $host, $port) = @_;
+	my ($command) = slurp_file("$doc/examples/$file") =~ /^--   (psql .*)/m;
+	$command =~ s/ledger\.example(.*)5432/$host$1$port/;
 	local @ENV{qw(PGHOST PGPORT)} = ($node->host, $node->port);
 	return command_ok([ 'sh', '-ec', "cd '$doc/examples'\n$command" ], $node->name . ': the file runs');
 }
@@ -31,7 +34,7 @@ my $ledger = PostgreSQL::Test::Cluster->new('ledger');
 $ledger->init;
 $ledger->append_conf('postgresql.conf', 'log_connections = on');
 $ledger->start;
-run_example($ledger, $block{target});
+run_example($ledger, 'job_target.sql');
 sub in_target { my ($query) = @_; return sql($ledger, $query, 'accounts'); }
 my $hba = $ledger->data_dir . '/pg_hba.conf';
 my $trusted = slurp_file($hba);
@@ -39,6 +42,11 @@ unlink $hba;
 append_to_file($hba, "local all billing scram-sha-256\n$trusted");
 $ledger->restart;
 my ($host, $port) = ($ledger->host, $ledger->port);
+# The orders of a day add up to ten times its number in the month.
+in_target(<<'END');
+INSERT INTO orders SELECT (current_date - day + time '12:00') AT TIME ZONE 'Europe/Berlin', amount * extract(day FROM current_date - day)
+	FROM generate_series(-2, 7) day, generate_series(1, 4) amount;
+END
 
 my $clock = ZkTest::Clock->new;
 my @servers;
@@ -50,12 +58,8 @@ shared_preload_libraries = 'zklock, pg_cron'
 cron.host = '$host'
 cron.use_background_workers = @{[ $name eq 'b' ? 'on' : 'off' ]}
 END
-	run_example($servers[-1], $block{server} =~ s/ledger\.example/$host/r =~ s/5432/$port/r);
-	sql($servers[-1], <<'END');
-INSERT INTO orders SELECT (current_date - day + time '12:00') AT TIME ZONE 'Europe/Berlin', amount
-	FROM generate_series(-2, 7) day, generate_series(1, 4) amount;
-UPDATE cron.job SET active = false WHERE jobname = 'purge';
-END
+	run_example($servers[-1], 'job_server.sql', $host, $port);
+	sql($servers[-1], q{UPDATE cron.job SET active = false WHERE jobname = 'purge'});
 }
 is(sql($servers[0], 'SELECT state FROM zk_jobs'), 'idle', 'the new job is not overdue');
 # Open the last three nights.
@@ -79,12 +83,12 @@ foreach my $minute (1 .. 2)
 }
 
 # Three days hold three nights, give or take one when the clocks change.
-my ($rows, $days, $span, $amounts) = split /\|/, in_target('SELECT count(*), count(DISTINCT day), max(day) - min(day) + 1, array_agg(DISTINCT amount) FROM entry');
+my ($rows, $days, $span, $amounts) = split /\|/, in_target('SELECT count(*), count(DISTINCT day), max(day) - min(day) + 1, array_agg(DISTINCT round(amount / extract(day FROM day), 2)) FROM entry');
 like($days, qr/^[234]$/, 'the nights within max_delay are billed');
 is("$rows $span", "$days $days", 'each once, without a gap');
-is($amounts, '{10}', 'from the local orders of that day');
-is(in_target(q{SELECT (tick AT TIME ZONE 'Europe/Berlin')::date = (SELECT max(day) FROM entry) FROM zk_fence_remote}), 't', 'the target shows the last tick');
-like(sql($_, $block{state} =~ s/.*zk_job_add_tick.*\n//r), qr{^billing/nightly\|idle\|[^|]+\|[^|]+\|[ab]\|$}, 'zk_jobs shows the job on ' . $_->name) foreach @servers;
+is($amounts, '{10.00}', 'from the orders of that day');
+is(in_target(q{SELECT (tick AT TIME ZONE 'Europe/Berlin')::date = (SELECT max(day) + 1 FROM entry) FROM zk_fence_remote}), 't', 'the target shows the last tick');
+like(sql($_, $block{state} . 'SELECT last_caller FROM zk_jobs'), qr{\Aidle\|[^|]+\|[^|]+\|\n[ab]\z}, 'zk_jobs shows the job on ' . $_->name) foreach @servers;
 like(slurp_file($ledger->logfile), qr/identity="billing" method=scram-sha-256/, 'billing has logged in with its password');
 
 # The recipes of doc/operations.md and doc/troubleshooting.md. The first host of the target is down.
@@ -101,7 +105,7 @@ sub repair
 {
 	my $operator = ZkTest::Session->new($servers[0]);
 	my $token = $operator->query($recipe{'repair-lock'});
-	in_target($recipe{'repair-target'} =~ s/\b157\b/$token/r =~ s/2026-03-10/$last/r =~ s/2026-03-09 02:00/$before 02:00/r);
+	in_target($recipe{'repair-target'} =~ s/\b157\b/$token/r =~ s/2026-03-09/$last/gr);
 	$operator->quit;
 	$servers[0]->poll_query_until('postgres', q{SELECT count(*) = 0 FROM zk_lock_queue('billing/nightly')}) or die 'the lock stays taken';
 	return;
@@ -120,7 +124,7 @@ like(sql($servers[0], $recipe{'job-state'}), qr/^failing\|.*42501/, 'the state s
 sql($servers[0], $recipe{'skip-tick'});
 like(call_as_billing(), qr/^not due\|/, 'the tick is given up');
 
-like(sql($servers[0], $block{state}), qr{\A(.+)\nbilling/nightly\|idle\|[^|]*\|\1\|}, 'the page requests an additional run');
+like(sql($servers[0], $block{'add-night'} . $block{state}), qr{\A(.+)\nidle\|[^|]*\|\1\|}, 'the page requests an additional run');
 
 sql($servers[0], <<'END');
 UPDATE cron.job_run_details SET end_time = end_time - interval '8 days' WHERE runid = 1;

@@ -30,6 +30,7 @@ sub anchor
 sub has_anchor
 {
 	my ($file, $anchor) = @_;
+	return 1 if prose($file) =~ /^<a name="\Q$anchor\E">/m;
 	return scalar grep { anchor($_) eq $anchor } prose($file) =~ /^#+ (.*)$/mg;
 }
 

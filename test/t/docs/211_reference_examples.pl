@@ -13,14 +13,14 @@ my $zk = coordinator(tick => 500)->start;
 my $node = zk_server('a', $zk);
 
 # The examples assume a role and a foreign table.
-sql($node, 'CREATE ROLE app; CREATE DATABASE accounts');
-$node->safe_psql('accounts', 'CREATE EXTENSION zklock');
+sql($node, 'CREATE ROLE app; CREATE DATABASE books');
+$node->safe_psql('books', 'CREATE EXTENSION zklock');
 sql($node, <<"END");
 CREATE EXTENSION postgres_fdw;
-CREATE SERVER accounts FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '@{[ $node->host ]}', port '@{[ $node->port ]}', dbname 'accounts');
-CREATE USER MAPPING FOR CURRENT_USER SERVER accounts;
-CREATE SCHEMA accounts;
-IMPORT FOREIGN SCHEMA public LIMIT TO (zk_fence_remote) FROM SERVER accounts INTO accounts;
+CREATE SERVER books FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '@{[ $node->host ]}', port '@{[ $node->port ]}', dbname 'books');
+CREATE USER MAPPING FOR CURRENT_USER SERVER books;
+CREATE SCHEMA books;
+IMPORT FOREIGN SCHEMA public LIMIT TO (zk_fence_remote) FROM SERVER books INTO books;
 END
 
 my %literal = (true => 't', false => 'f');

@@ -48,7 +48,7 @@ sub trouble { my ($server) = @_; return sql($server, 'SELECT trouble FROM zk_ses
 		$node->reload;
 		ok(defined poll_until(sub { log_since($node, $offset) =~ /parameter "zklock\.hosts" cannot be changed from ZooKeeper to etcd without restarting the server/ }),
 			"reload to $scheme: the log says that it needs a restart");
-		like(log_since($node, $offset), qr/HINT:  Stop the jobs on all servers first.*"Rebuilding the ensemble"/, "reload to $scheme: the hint names the steps");
+		like(log_since($node, $offset), qr/HINT:  Stop the jobs on all servers first.*"Rebuilding the coordinator"/, "reload to $scheme: the hint names the steps");
 		is(sql($node, 'SHOW zklock.hosts'), $hosts, "reload to $scheme: the setting stays");
 		is($holder->query('SHOW zklock.hosts'), $hosts, "reload to $scheme: in a backend that was there as well");
 	}

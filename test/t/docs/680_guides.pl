@@ -1,0 +1,155 @@
+# A reader follows the README and the three guides, one after the other, on one server. Every block
+# runs, and prints what its page shows. ZkManual has the rules for the comparison.
+#
+# Debian's commands need root, so this test does their work with its own servers. test/package runs
+# the README's installation as it stands.
+
+use strict;
+use warnings;
+
+use PostgreSQL::Test::Utils;
+use Test::More;
+use ZkManual qw(blocks_of check_output reader_session);
+use ZkTest;
+
+my $pg_config = $ENV{PGCONFIG} || 'pg_config';
+chomp(my $share = `$pg_config --sharedir`);
+plan skip_all => 'no pg_cron (package postgresql-NN-cron)' unless -e "$share/extension/pg_cron.control";
+plan skip_all => 'an instrumented server has its own preloaded library' unless ZkTest::Clock->possible;
+
+# The servers' clocks start at 11:00 UTC of yesterday, when no tick of the examples is near.
+my $clock = ZkTest::Clock->new;
+my $shift = -(time % 86400) - 86400 + 11 * 3600;
+$clock->shift_by($shift);
+my $home = PostgreSQL::Test::Utils::tempdir();
+local @ENV{qw(PGPASSFILE PGTZ)} = ("$home/.pgpass", 'UTC');
+
+my $zk;
+my %node;       # by the port in the manual
+my %session;    # by the comment that begins a block; '' is the session that the page began with
+my ($current, $waiting);
+
+sub control
+{
+	my ($node, $action) = @_;
+	local %ENV = (%ENV, $clock->environment);
+	return $node->$action;
+}
+
+# Like pg_createcluster: connections through TCP need a password.
+sub create_cluster
+{
+	my ($name, $port, $options) = @_;
+	my %setting = $options =~ / -o ([\w.]+)=(\S+)/g;
+	$setting{'zklock.hosts'} &&= $zk->hosts;
+	$setting{'zklock.server_name'} = "db1:$port" if $setting{'zklock.hosts'};
+	my $node = $node{$port} = PostgreSQL::Test::Cluster->new($name);
+	$node->init(extra => [ '--auth-host=scram-sha-256', '--auth-local=trust' ]);
+	$node->append_conf('postgresql.conf', "$_ = '$setting{$_}'") foreach sort keys %setting;
+	$node->append_conf('postgresql.conf', "listen_addresses = '127.0.0.1'\ntimezone = UTC");
+	control($node, 'start');
+	return '';
+}
+
+sub with_real_ports { my ($text) = @_; return $text =~ s/\b(544[01])\b/$node{$1}->port/ger; }
+
+sub as_postgres
+{
+	my ($command, $input) = @_;
+	local @ENV{qw(HOME PGHOST PGDATABASE)} = ($home, $node{5440}->host, 'postgres');
+	my $printed;
+	return $printed if IPC::Run::run([ 'sh', '-ec', with_real_ports($command) ], '<', $input // '/dev/null', '>&', \$printed);
+	return "ERROR: $command has failed: $printed";
+}
+
+# Each pattern's captures are the arguments of its function, which returns what the command prints.
+my @commands = (
+	[ qr/^(test\/\w+) +#/, sub { return -x $_[0] ? '' : "ERROR: no program $_[0]" } ],
+	[ qr/^(apt-get|make) /, sub { return '' } ],
+	[ qr/^service (etcd) start$/, sub { $zk = coordinator(tick => 2000)->start; return '' } ],
+	[ qr/^pg_createcluster 17 (\w+) --port (\d+) --start(.*)/, \&create_cluster ],
+	[ qr/^pg_conftool 17 locks set (\w+) ('.*')$/, sub { $node{5440}->append_conf('postgresql.conf', "$_[0] = $_[1]"); return '' } ],
+	[ qr/^pg_ctlcluster 17 locks (restart)$/, sub { control($node{5440}, $_[0]); return '' } ],
+	[ qr/^su - postgres -c 'psql -p (\d+) (\w+)'$/, sub { $session{''} = reader_session($node{ $_[0] }, $_[1]); return '' } ],
+	[ qr/^su - postgres -c (['"])(.*)\1(?: <(\S+))?$/, sub { return as_postgres(@_[ 1, 2 ]) } ]);
+
+sub run_shell
+{
+	my ($line) = @_;
+	foreach my $command (@commands)
+	{
+		my @arguments = $line =~ $command->[0] or next;
+		return $command->[1]->(@arguments);
+	}
+	die "unknown command: $line";
+}
+
+# A block without a comment continues in the session of the previous one.
+sub run_sql
+{
+	my ($text) = @_;
+	$current = $1 if $text =~ /\A-- (Session [AB]|In the target|On a server)\n/;
+	my $session = $session{$current} //=
+	  $current eq 'In the target' ? reader_session($node{5441}, 'accounts') : reader_session($node{5440}, 'postgres');
+	if ($waiting && $waiting == $session)
+	{
+		like($session->wait, qr/^ +\d+\n\(1 row\)$/m, "$current has got the lock that it waited for");
+		undef $waiting;
+	}
+	my ($lock) = $text =~ /\('(.*)'\);  -- waits$/m or return $session->query(with_real_ports($text));
+	($waiting = $session)->send($text);
+	$node{5440}->poll_query_until('postgres', "SELECT count(*) = 2 FROM zk_lock_queue('$lock')") or die 'the request does not wait';
+	return '';
+}
+
+# Moves the clocks close to the next full minute, at which pg_cron calls the job.
+sub await_run
+{
+	my ($job) = @_;
+	my $second = (time + $shift) % 60;
+	$clock->shift_by($shift += 58 - $second) if $second < 58;
+	$node{5440}->poll_query_until('postgres', <<"END") or die "$job does not run: " . sql($node{5440}, 'TABLE cron.job_run_details');
+SELECT last_tick IS NOT NULL AND NOT EXISTS (SELECT FROM cron.job_run_details WHERE status <> 'succeeded') FROM zk_jobs WHERE name = '$job'
+END
+	return;
+}
+
+# follow($page, %before): %before has what the text asks for between the blocks, by the next block's name.
+sub follow
+{
+	my ($page, %before) = @_;
+	$current = '';
+	foreach my $block (blocks_of($page))
+	{
+		(delete $before{ $block->{name} } // sub { })->();
+		my $printed = $block->{language} eq 'sql' ? run_sql($block->{text}) : join '', map { run_shell($_) } split /\n/, $block->{text};
+		check_output($block, $printed, "$page: $block->{name}");
+	}
+	is_deeply([ keys %before ], [], "$page has the blocks that this test prepares");
+	$_->quit foreach values %session;
+	%session = ();
+	return;
+}
+
+follow('README.md', shell => sub { is(sql($node{5440}, slurp_file('README.md') =~ /`(SELECT zk_job_unschedule.*?)`/), 't', 'the job is removed') });
+follow('doc/usage.md');
+follow('doc/fencing.md');
+follow('doc/scheduled-jobs.md', 'first-run' => sub { await_run('report') }, night => sub { await_run('billing/nightly') });
+
+my ($server, $target) = @node{ 5440, 5441 };
+is(sql($target, q{SELECT day = current_date - 1 FROM entry}, 'accounts'), 't', 'the sum has the date of its orders');
+
+# The procedure of step 2, as pg_cron calls it
+my ($call) = sql($server, q{SELECT command FROM cron.job WHERE jobname = 'report'});
+sql($server, 'UPDATE cron.job SET active = false');
+my $tick = sql($server, q{SELECT zk_job_add_tick('report')});
+like(sql($server, "SET ROLE billing;\n$call"), qr/^done\|/, 'billing can run the job of step 2');
+is(sql($server, "SELECT count(*), zk_fence_once_last('report') = '$tick' FROM report WHERE tick = '$tick'"), '1|t', 'which records its tick with the work');
+
+# The table of controls
+my @controls = slurp_file('doc/scheduled-jobs.md') =~ /\[`(zk_job_\w+\('report'.*?\))`\]/g;
+is(scalar @controls, 5, 'the guide lists the controls');
+is(($server->psql('postgres', "SELECT $_"))[0], 0, "$_ runs") foreach @controls;
+
+$_->stop foreach values %node;
+done_testing();
