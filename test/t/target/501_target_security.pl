@@ -82,7 +82,10 @@ $plant .= "CREATE FUNCTION public.$_ RETURNS text LANGUAGE sql AS 'SELECT trap.s
 $plant .= "CREATE TABLE public.$_ ();" foreach qw(pg_class pg_proc pg_roles pg_trigger);
 $plant .= "CREATE DOMAIN public.$_ AS pg_catalog.text CHECK (trap.spring());" foreach qw(oid xid8 regclass record bool name text);
 must('visitor', $plant . 'CREATE COLLATION public."C" FROM "POSIX"');
-my $hostile = 'SET search_path = public, pg_catalog; SET standard_conforming_strings = off; SET escape_string_warning = off;';
+my $hostile = 'SET search_path = public, pg_catalog;';
+# PostgreSQL 19 always has standard strings, and rejects both settings.
+$hostile .= ' SET standard_conforming_strings = off; SET escape_string_warning = off;'
+  if $node->safe_psql('postgres', 'SHOW server_version_num') < 190000;
 like(as('owner', "$hostile SELECT 1 = 1"), qr/the trap ran as owner/, 'a planted operator runs in an unprotected statement');
 like(run_file($node, $db, 'owner', $hostile), qr/is installed/, "planted objects: run $_ of the file uses none") foreach 1, 2;
 is(as('owner', "$hostile $guarded SELECT public.zk_fence_reset('r'), public.zk_fence_once_reset('r')"), "\n|", 'nor do the functions of the owner');
