@@ -114,7 +114,7 @@ target_context(void *name)
 {
 	if (geterrcode() == ERRCODE_UNDEFINED_TABLE)
 		errhint("The target database needs version 1.1 or later of the extension zklock, or zklock-target.sql.");
-	else if (geterrcode() == ERRCODE_UNDEFINED_PSTATEMENT || geterrcode() == ERRCODE_DUPLICATE_PSTATEMENT)
+	else if (geterrcode() == ERRCODE_INVALID_SQL_STATEMENT_NAME || geterrcode() == ERRCODE_DUPLICATE_PSTATEMENT)
 		errhint("postgres_fdw does not work through a pooler in transaction mode. Connect the foreign server directly to the target, or to a pooler in session mode.");
 	errcontext("access to target %s", (const char *) name);
 }
