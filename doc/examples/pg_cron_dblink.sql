@@ -42,7 +42,8 @@ END $$;
 CREATE EXTENSION IF NOT EXISTS zklock;
 CREATE EXTENSION IF NOT EXISTS pg_cron;
 CREATE EXTENSION IF NOT EXISTS dblink;
-CREATE SERVER ledger FOREIGN DATA WRAPPER dblink_fdw OPTIONS (host 'ledger.example', dbname 'accounts');
+CREATE SERVER ledger FOREIGN DATA WRAPPER dblink_fdw
+	OPTIONS (host 'ledger.example', dbname 'accounts', target_session_attrs 'read-write');
 CREATE USER MAPPING FOR CURRENT_USER SERVER ledger OPTIONS (user 'billing');
 
 CREATE FUNCTION bill_tick() RETURNS text LANGUAGE plpgsql AS $$
