@@ -1,10 +1,13 @@
 -- zklock-target.sql - fencing and job targets for a database that cannot load zklock's library.
 --
 -- Run this file as the role that is to own the objects, normally the owner of the database. It needs
--- PostgreSQL 13 or later, and no superuser. It is one statement, so any client can send it.
+-- PostgreSQL 13 or later, and no superuser. It is one statement, which the client must not split.
 --
 -- The objects are created in the first schema of search_path. A later run updates them, and keeps the
 -- marks. Also run the file after each restore. doc/managed-targets.md is the manual.
+--
+-- Migration tools look for parameters and comments even inside function bodies. This file therefore has no
+-- question mark, no single colon before a word or number, and no comment marker inside a string.
 --
 -- Copyright (c) 2026, zklock developers
 
@@ -38,10 +41,12 @@ DECLARE
 	--
 	-- Default privileges and GRANT ON ALL also reach the internal objects, which identifies the roles
 	-- that have the level only by accident. zk_grant adds a privilege on a column, which neither gives.
+	--
+	-- A role that cannot write to the tables keeps SELECT, which dumps and subscriptions need.
 	privileges CONSTANT pg_catalog.text := $$
 		privilege AS (
 			SELECT m.name, m.kind, replace(m.kind, 'view', 'table') || ' ' || m.identity AS object,
-				a.grantee, a.grantor = m.owner AS by_owner, a.privilege_type || c.columns AS what
+				a.grantee, a.grantor = m.owner AS by_owner, a.is_grantable, a.privilege_type, a.privilege_type || c.columns AS what
 			FROM member m,
 				LATERAL (SELECT m.acl, '' UNION ALL
 					SELECT attacl, format(' (%I)', attname) FROM pg_attribute
@@ -51,12 +56,17 @@ DECLARE
 		intended AS (
 			SELECT grantee FROM privilege WHERE by_owner AND grantee <> 0::oid GROUP BY grantee
 			HAVING bool_or(name = 'zk_fence_remote' AND what = 'INSERT (token)')
-				OR (NOT bool_or(name = 'zk_fence_lock') AND (bool_or(kind = 'function') OR NOT bool_or(name = 'zk_fence_writer'))))
-		SELECT *, CASE grantee WHEN 0::oid THEN 'PUBLIC' ELSE grantee::regrole::text END AS role,
-			by_owner AND (grantee IN (TABLE intended) OR (grantee = 'pg_monitor'::regrole::oid AND what = 'SELECT'))
-				AND (name IN ('zk_fence_check', 'zk_fence_once', 'zk_fence_once_last', 'zk_fence_guard')
-					OR (kind = 'view' AND what IN ('SELECT', 'INSERT', 'INSERT (token)'))) AS kept
-		FROM privilege$$;
+				OR (NOT bool_or(name = 'zk_fence_lock') AND (bool_or(kind = 'function') OR NOT bool_or(name = 'zk_fence_writer')))),
+		writer AS (
+			SELECT grantee FROM privilege WHERE kind = 'table' AND privilege_type IN ('INSERT', 'UPDATE', 'DELETE', 'TRUNCATE', 'TRIGGER')),
+		classified AS (
+			SELECT *, CASE grantee WHEN 0::oid THEN 'PUBLIC' ELSE grantee::regrole::text END AS role,
+				by_owner AND (grantee IN (TABLE intended) OR (grantee = 'pg_monitor'::regrole::oid AND what = 'SELECT'))
+					AND (name IN ('zk_fence_check', 'zk_fence_once', 'zk_fence_once_last', 'zk_fence_guard')
+						OR (kind = 'view' AND what IN ('SELECT', 'INSERT', 'INSERT (token)'))) AS in_level,
+				privilege_type = 'SELECT' AND grantee NOT IN (TABLE writer) AS only_reads
+			FROM privilege)
+		SELECT *, in_level OR only_reads AS kept, NOT only_reads AND (is_grantable OR NOT in_level) AS excess FROM classified$$;
 
 	-- The functions find each other and their tables by name. If an object or the schema is renamed,
 	-- another role could take the name. Every function that can be called with the owner's privileges
@@ -66,7 +76,7 @@ DECLARE
 		to_regprocedure('@schema@.zk_fence_verify()')::oid, to_regprocedure('@schema@.zk_fence_state(text, boolean)')::oid]$$;
 	check_owner CONSTANT pg_catalog.text := $$IF @checked@ <> '@oids@'::oid[] THEN
 		IF (SELECT count(*) FROM (SELECT @checked@) c (oids),
-			LATERAL (SELECT relowner FROM pg_class WHERE oid = ANY (oids[:2]) UNION ALL SELECT proowner FROM pg_proc WHERE oid = ANY (oids[3:])) o (owner)
+			LATERAL (SELECT relowner FROM pg_class WHERE oid IN (oids[1], oids[2]) UNION ALL SELECT proowner FROM pg_proc WHERE oid IN (oids[3], oids[4])) o (owner)
 			WHERE pg_get_userbyid(owner) = current_user) <> 4
 		THEN
 			RAISE object_not_in_prerequisite_state USING MESSAGE = 'an object of zklock-target.sql is missing or belongs to another role',
@@ -83,6 +93,8 @@ DECLARE
 	END IF$$;
 
 	me pg_catalog.oid;
+	database_owner pg_catalog.oid;
+	acts_as pg_catalog.text;
 	place pg_catalog.text;
 	is_update pg_catalog.bool;
 	item pg_catalog.record;
@@ -90,6 +102,8 @@ DECLARE
 	oids pg_catalog.text;
 	installed pg_catalog.text;
 	names pg_catalog.text;
+	details pg_catalog.text;
+	may_open pg_catalog.bool;
 BEGIN
 	PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
 	PERFORM set_config('lock_timeout', '10s', true);
@@ -97,6 +111,7 @@ BEGIN
 		RAISE feature_not_supported USING MESSAGE = 'zklock-target.sql needs PostgreSQL 13 or later';
 	END IF;
 	SELECT oid INTO me FROM pg_roles WHERE rolname = current_user;
+	SELECT datdba INTO database_owner FROM pg_database WHERE datname = current_database();
 
 	-- An installation anywhere in search_path comes first, because a second one would hide its marks.
 	SELECT quote_ident(n.nspname), c.oid IS NOT NULL INTO place, is_update
@@ -112,11 +127,13 @@ BEGIN
 	END IF;
 
 	-- The owner of the schema can replace an object between its check and its use.
-	SELECT r.* INTO item FROM pg_namespace n, pg_database d, pg_roles r
-	WHERE n.oid = place::regnamespace::oid AND d.datname = current_database()
-		AND r.oid = CASE pg_get_userbyid(n.nspowner) WHEN 'pg_database_owner' THEN d.datdba ELSE n.nspowner END;
-	IF NOT pg_has_role(item.oid, me, 'MEMBER')
-		AND (NOT pg_has_role(me, item.oid, 'MEMBER') OR (SELECT rolsuper FROM pg_roles WHERE oid = me)) THEN
+	-- From PostgreSQL 16 on, MEMBER is also true for a role that has only created the other one.
+	SELECT r.* INTO item FROM pg_namespace n, pg_roles r
+	WHERE n.oid = place::regnamespace::oid
+		AND r.oid = CASE pg_get_userbyid(n.nspowner) WHEN 'pg_database_owner' THEN database_owner ELSE n.nspowner END;
+	acts_as := CASE WHEN current_setting('server_version_num')::int < 160000 THEN 'MEMBER' ELSE 'USAGE, SET' END;
+	IF NOT pg_has_role(item.oid, me, acts_as || ', MEMBER WITH ADMIN OPTION')
+		AND (NOT pg_has_role(me, item.oid, acts_as) OR (SELECT rolsuper FROM pg_roles WHERE oid = me)) THEN
 		RAISE insufficient_privilege USING MESSAGE = format('schema %s belongs to role "%s"', place, item.rolname),
 			DETAIL = 'That role could replace the objects, and run code with the privileges of the current role.',
 			HINT = CASE WHEN is_update THEN 'The marks are in that schema. To give them to its owner, use REASSIGN OWNED, and run the file as that role.'
@@ -148,6 +165,16 @@ BEGIN
 				HINT = 'If that role has installed this file, keep the object and its marks: run the file as that role, use REASSIGN OWNED, or restore the dump as the current role. Otherwise use another schema.';
 		END IF;
 	END LOOP;
+
+	-- Any role can create such a table, so an error would let it block every update.
+	SELECT string_agg(format('%s (owner %s)', oid::regclass, relowner::regrole), ', ' ORDER BY oid) INTO names FROM pg_class
+	WHERE relkind = 'r' AND relpersistence <> 't' AND relnamespace <> place::regnamespace::oid
+		AND (relname = 'zk_fence' OR (relname <> 'zk_fence_writer' AND obj_description(oid, 'pg_class') LIKE 'zklock-target %'));
+	IF names IS NOT NULL THEN
+		RAISE WARNING 'this database has another installation of zklock: %', names
+			USING DETAIL = format('Schema %s has separate marks. A job that moves from one to the other can repeat finished ticks.', place),
+				HINT = 'To update the other installation, run the file as its owner, with its schema in search_path.';
+	END IF;
 
 	installed := substring(obj_description(to_regclass(place || '.zk_fence')::oid, 'pg_class') FROM '^zklock-target ([0-9]+[.][0-9]+)');
 	IF string_to_array(installed, '.')::int[] > string_to_array(version, '.')::int[] THEN
@@ -201,11 +228,15 @@ BEGIN
 	END IF;
 
 	-- Calls between these functions have arguments of the exact types, so that no overload is chosen.
+	--
+	-- A session keeps its plans. One that was made for a small table would scan it while it grows, so each
+	-- function that reads a table sets enable_seqscan. That inflates the cost of any scan in a user's
+	-- trigger on the tables, so those that write also turn off JIT compilation.
 	commands := $functions$
 
 -- Raises an error unless all objects have one owner, and neither PUBLIC nor a trigger can use them.
 CREATE OR REPLACE FUNCTION @schema@.zk_fence_verify() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off AS $$
 DECLARE
 	relations oid[] := ARRAY[to_regclass('@schema@.zk_fence'), to_regclass('@schema@.zk_fence_writer'), to_regclass('@schema@.zk_fence_remote')];
 	functions oid[] := ARRAY[@functions@];
@@ -271,10 +302,10 @@ BEGIN
 	END;
 	fault := CASE
 		WHEN length(bytes) NOT BETWEEN 2 AND 2 * 255 THEN 'The name must have 1 to 255 bytes.'
-		WHEN bytes ~ '^(?:..)*(?:[01f].|7f|c2[89]|ee|ef(?:[89]|a[0-3]|bfb))' THEN 'The name has a character that ZooKeeper does not allow in a path.'
+		WHEN bytes ~ '^(..)*([01f].|7f|c2[89]|ee|ef([89]|a[0-3]|bfb))' THEN 'The name has a character that ZooKeeper does not allow in a path.'
 		WHEN path ~ '/[/.]' THEN 'A component of the name is empty or begins with a dot.'
-		WHEN path ~ '(?:lock-|__(?:READ|WRIT|r?lock)__)(?:[0-9]{10}|-[0-9]{9,10})/' THEN 'A component of the name looks like the node of a lock request.'
-		WHEN path ~ './(?:locks|leases)/' THEN 'A component of the name is reserved for the directories of semaphores.' END;
+		WHEN path ~ '(lock-|__(READ|WRIT|rlock|lock)__)([0-9]{10}|-[0-9]{9,10})/' THEN 'A component of the name looks like the node of a lock request.'
+		WHEN path ~ './(locks|leases)/' THEN 'A component of the name is reserved for the directories of semaphores.' END;
 	IF fault IS NOT NULL THEN
 		RAISE invalid_parameter_value USING MESSAGE = format('invalid resource name "%s"', left(job, 64)), DETAIL = fault,
 			HINT = 'Use the name of the lock that protects the resource.';
@@ -288,7 +319,7 @@ END $$;
 -- "uses_presented" refuses a security-restricted operation, where a table owner's code could otherwise
 -- use the token of whoever maintains the table. UNLISTEN fails there with 42501, and does nothing elsewhere.
 CREATE OR REPLACE FUNCTION @schema@.zk_fence_state(job text, uses_presented boolean, OUT presented bigint, OUT token bigint, OUT lower_xid xid8)
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 BEGIN
 	IF uses_presented THEN
 		UNLISTEN zklock_restricted_operation;
@@ -305,7 +336,7 @@ END $$;
 
 -- Locks the resource until the transaction ends, and returns its mark. Refuses a stale token, unless that is null.
 CREATE OR REPLACE FUNCTION @schema@.zk_fence_lock(job text, offered bigint) RETURNS @schema@.zk_fence
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
 	mark @schema@.zk_fence;
 BEGIN
@@ -327,7 +358,7 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.zk_fence_set(job text, offered bigint, lower_one xid8, prefix text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 BEGIN
 	UPDATE @schema@.zk_fence SET token = offered, lower_xid = lower_one, advanced_at = clock_timestamp(),
 		username = session_user, client = host(inet_client_addr()),
@@ -339,7 +370,7 @@ END $$;
 -- Compares the token with the mark, and raises the mark. Returns the transaction that the caller's
 -- snapshot must show, or null.
 CREATE OR REPLACE FUNCTION @schema@.zk_fence_pass(job text, offered bigint) RETURNS xid8
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
 	held record := @schema@.zk_fence_state(job, false);
 	lower_one xid8 := pg_current_xact_id_if_assigned();
@@ -369,15 +400,16 @@ END $$;
 
 -- Presents a token for a statement with the snapshot "seen".
 CREATE OR REPLACE FUNCTION @schema@.zk_fence_accept(job text, offered bigint, seen pg_snapshot) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
 	held record := @schema@.zk_fence_state(job, true);
 BEGIN
 	-- An old snapshot is harmless in a statement that reads nothing. Only the client's text can show
 	-- that. Without literals, comments and the known calls, it must be a SELECT without FROM and parentheses.
 	IF NOT pg_visible_in_snapshot(@schema@.zk_fence_pass(job, offered), seen) THEN
-		IF (SELECT bool_and(regexp_replace(part, $re$\m(zk_fence_(check|once)|now|date_trunc)"?\s*\($re$, '', 'gi') ~* $re$^\s*select\M(?!.*(\(|\mfrom\M))$re$)
-			FROM regexp_split_to_table(regexp_replace(current_query() COLLATE "C", $re$'[^']*'|--[^\n]*|/\*[^*]*\*/$re$, ' ', 'g'), ';') part
+		IF (SELECT bool_and(rest ~* $re$^\s*select\M$re$ AND rest !~* $re$\(|\mfrom\M$re$)
+			FROM regexp_split_to_table(regexp_replace(current_query() COLLATE "C", $re$'[^']*'|-{2}[^\n]*|/[*][^*]*[*]/$re$, ' ', 'g'), ';') part,
+				regexp_replace(part, $re$\m(zk_fence_(check|once)|now|date_trunc)"{0,1}\s*\($re$, '', 'gi') rest
 			WHERE part ~* 'zk_fence_(check|once|remote)') IS NOT TRUE
 		THEN
 			RAISE serialization_failure USING MESSAGE = format('could not serialize access to "%s" under fencing token %s', job, offered),
@@ -403,7 +435,7 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.zk_fence_once(resource text, tick timestamptz, token bigint) RETURNS boolean
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
 	seen pg_snapshot;
 BEGIN
@@ -420,7 +452,7 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.zk_fence_once_last(resource text) RETURNS timestamptz
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 BEGIN
 	@check_owner@;
 	PERFORM @schema@.zk_fence_verify();
@@ -429,7 +461,7 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.zk_fence_reset(resource text, token bigint DEFAULT 0) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 BEGIN
 	@check_caller@;
 	PERFORM @schema@.zk_fence_verify();
@@ -444,7 +476,7 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.zk_fence_once_reset(resource text, tick timestamptz DEFAULT NULL) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
 	mark record;
 BEGIN
@@ -640,23 +672,69 @@ END $$;
 		EXECUTE format('COMMENT ON %s %s IS %L', item.kind, item.identity, 'zklock-target ' || version);
 	END LOOP;
 
+	-- PostgreSQL itself lets PUBLIC execute a new function, so the first run does not report that.
+	EXECUTE format($$SELECT string_agg(DISTINCT role, ', '), string_agg(line, chr(10) ORDER BY line) FROM (
+			SELECT role, format('%%s lost %%s on %%s.', role, lost, string_agg(name, ', ' ORDER BY name)) AS line FROM (
+				SELECT role, name, string_agg(DISTINCT CASE WHEN kept THEN 'GRANT OPTION FOR ' ELSE '' END || what, ', ') AS lost
+				FROM (WITH member AS (%s), %s) p
+				WHERE excess AND ($4 OR kind <> 'function' OR grantee <> 0::oid) GROUP BY role, name) o
+			GROUP BY role, lost) r$$, members, privileges)
+	INTO names, details USING place, relations, functions, is_update;
+
 	-- Revoking everything first also removes grant options, and the grants that were made with them.
+	-- An object without excess privileges stays as it is, so that its grantors stay too.
 	EXECUTE format($$SELECT concat(
 			string_agg(DISTINCT format('REVOKE ALL ON %%s FROM %%s CASCADE;', object, role), ''),
-			string_agg(format('GRANT %%s ON %%s TO %%s;', what, object, role), '') FILTER (WHERE kept)),
-			string_agg(DISTINCT role, ', ') FILTER (WHERE NOT kept)
-		FROM (WITH member AS (%s), %s) p$$, members, privileges)
-	INTO commands, names USING place, relations, functions;
+			string_agg(format('GRANT %%s ON %%s TO %%s%%s;', what, object, role,
+				CASE WHEN is_grantable AND only_reads THEN ' WITH GRANT OPTION' END), '') FILTER (WHERE kept))
+		FROM (SELECT *, bool_or(excess) OVER (PARTITION BY object) AS has_excess FROM (WITH member AS (%s), %s) p) p
+		WHERE has_excess$$, members, privileges)
+	INTO commands USING place, relations, functions;
 	EXECUTE commands || format('GRANT SELECT ON %1$s.zk_fence_remote TO pg_monitor; SELECT %1$s.zk_fence_verify()', place);
 
+	-- The database's owner must be able to dump it. pg_database_owner covers later owners too, but
+	-- PostgreSQL 13 lacks that role, and an owner with NOINHERIT can lack its privileges.
+	FOR item IN SELECT oid FROM pg_roles WHERE rolname = 'pg_database_owner' OR oid = database_owner ORDER BY oid = database_owner LOOP
+		IF NOT (has_table_privilege(item.oid, place || '.zk_fence', 'SELECT') AND has_table_privilege(item.oid, place || '.zk_fence_writer', 'SELECT')) THEN
+			EXECUTE format('GRANT SELECT ON %1$s.zk_fence, %1$s.zk_fence_writer TO %2$s', place, item.oid::regrole);
+		END IF;
+	END LOOP;
+
 	RAISE NOTICE 'zklock-target % is installed in schema %', version, place;
-	IF is_update AND names IS NOT NULL THEN
-		RAISE NOTICE 'revoked excess privileges from: %', names;
+	IF names IS NOT NULL THEN
+		RAISE NOTICE 'revoked excess privileges from: %', names USING DETAIL = details,
+			HINT = format('If one of them dumps or replicates this database, grant it SELECT on %1$s.zk_fence and %1$s.zk_fence_writer. Later runs keep that.', place);
 	END IF;
-	EXECUTE format($$SELECT string_agg(DISTINCT role, ', ') FILTER (WHERE kept AND what <> 'SELECT') AS intended,
+
+	-- Readers need USAGE on the schema. They do not get it here if it would let them write or call something.
+	may_open := has_schema_privilege(place::regnamespace::oid, 'USAGE WITH GRANT OPTION');
+	names := NULL;
+	FOR item IN SELECT r.oid, r.rolname FROM pg_roles r
+		WHERE r.oid = database_owner OR r.oid IN (SELECT (aclexplode(relacl)).grantee FROM pg_class WHERE relnamespace = place::regnamespace::oid AND relname = ANY (relations))
+		ORDER BY r.oid = database_owner, r.rolname
+	LOOP
+		CONTINUE WHEN has_schema_privilege(item.oid, place::regnamespace::oid, 'USAGE');
+		IF may_open
+			AND NOT EXISTS (SELECT FROM pg_proc WHERE pronamespace = place::regnamespace::oid AND has_function_privilege(item.oid, oid, 'EXECUTE'))
+			AND NOT EXISTS (SELECT FROM pg_class WHERE relnamespace = place::regnamespace::oid
+				AND (has_table_privilege(item.oid, oid, 'DELETE, TRUNCATE, TRIGGER') OR has_any_column_privilege(item.oid, oid, 'INSERT, UPDATE')))
+		THEN
+			EXECUTE format('GRANT USAGE ON SCHEMA %s TO %s', place, item.oid::regrole);
+		ELSIF item.rolname <> 'pg_database_owner' THEN
+			names := concat_ws(', ', names, item.oid::regrole);
+		END IF;
+	END LOOP;
+	IF names IS NOT NULL THEN
+		RAISE WARNING 'roles that cannot read the marks without USAGE on schema %: %', place, names
+			USING DETAIL = CASE WHEN may_open THEN 'With that privilege, they could also call functions or change tables in the schema.'
+					ELSE 'The current role cannot grant that privilege.' END,
+				HINT = 'If they dump or monitor this database, grant it as the owner of the schema.';
+	END IF;
+
+	EXECUTE format($$SELECT string_agg(DISTINCT role, ', ') FILTER (WHERE in_level AND what <> 'SELECT') AS intended,
 			string_agg(DISTINCT role, ', ') FILTER (WHERE NOT kept) AS others,
-			string_agg(DISTINCT role, ', ') FILTER (WHERE kept AND what <> 'SELECT' AND parts < 6) AS incomplete
-		FROM (SELECT *, count(*) FILTER (WHERE kept AND what <> 'INSERT (token)') OVER (PARTITION BY role) AS parts
+			string_agg(DISTINCT role, ', ') FILTER (WHERE in_level AND what <> 'SELECT' AND parts < 6) AS incomplete
+		FROM (SELECT *, count(*) FILTER (WHERE in_level AND what <> 'INSERT (token)') OVER (PARTITION BY role) AS parts
 			FROM (WITH member AS (%s), %s) p) p$$, members, privileges)
 	INTO item USING place, relations, functions;
 	RAISE NOTICE 'roles with the level "fence": %', coalesce(item.intended, 'none');

@@ -21,8 +21,9 @@ my @forms = qw(file extension);
 sub start_target
 {
 	my $target = BenchServer->new('target', conf => "client_min_messages = warning\njit = off");
-	$target->query('CREATE ROLE owner; CREATE SCHEMA file AUTHORIZATION owner; CREATE SCHEMA extension; CREATE EXTENSION zklock SCHEMA extension');
+	$target->query('CREATE ROLE owner; CREATE SCHEMA file AUTHORIZATION owner');
 	$target->query('SET ROLE owner; SET search_path = file; ' . BenchServer::slurp('sql/zklock-target.sql') . 'RESET ROLE; RESET search_path');
+	$target->query('CREATE SCHEMA extension; CREATE EXTENSION zklock SCHEMA extension');
 	$target->query(<<"END") foreach @forms;
 CREATE TABLE $_.entry (id int, tick timestamptz, body text);
 CREATE TRIGGER guard BEFORE INSERT ON $_.entry FOR EACH STATEMENT EXECUTE FUNCTION $_.zk_fence_guard('job');

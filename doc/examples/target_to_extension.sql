@@ -1,7 +1,7 @@
 -- target_to_extension.sql - replace the objects of zklock-target.sql with the extension, in one transaction.
 --
--- Run it as a superuser, with their schema first in search_path. It keeps the marks, the guards and the
--- level "fence". If another object depends on one that is replaced, it fails and changes nothing.
+-- Run it as a superuser, with their schema first in search_path. It keeps the marks, the guards, the
+-- level "fence" and the readers. If another object depends on one that is replaced, it fails and changes nothing.
 
 DO $$
 DECLARE
@@ -34,6 +34,14 @@ BEGIN
 		WHERE pronamespace = place::regnamespace AND grantee <> 0
 			AND proname IN ('zk_fence_check', 'zk_fence_once', 'zk_fence_once_last', 'zk_fence_guard')
 		GROUP BY grantee HAVING count(DISTINCT proname) = 4) g;
+
+	-- Roles that dump, replicate or monitor the marks.
+	SELECT concat(after, string_agg(format('GRANT SELECT%s ON %s TO %s%s;', columns, c.oid::regclass,
+		CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END, CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END), ''))
+	INTO after FROM pg_class c,
+		LATERAL (SELECT c.relacl, '' UNION ALL SELECT attacl, format(' (%I)', attname) FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped) a (acl, columns),
+		aclexplode(acl)
+	WHERE c.relnamespace = place::regnamespace AND c.relname IN ('zk_fence', 'zk_fence_remote') AND privilege_type = 'SELECT' AND grantee <> c.relowner;
 
 	-- A function returns the row type of zk_fence, and the tables' triggers use another.
 	SELECT concat(before, format('DROP VIEW %s.zk_fence_remote;', place),

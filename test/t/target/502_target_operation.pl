@@ -69,7 +69,9 @@ sub check_target
 }
 
 # Installation
-like(shell($node, 'owner', $block{install}), qr/zklock-target \Q$version\E is installed in schema public.*\(1 row\)/s, 'the documented installation');
+like(shell($node, 'owner', $block{install}), qr/zklock-target \Q$version\E is installed in schema zk.*\(1 row\)/s, 'the documented installation');
+like(install_target($node, $db, 'DROP SCHEMA zk CASCADE'), qr/is installed in schema public/, 'the default is the first schema of search_path');
+as('owner', q{SELECT zk_grant('billing', 'fence')});
 is(as('owner', q{SELECT obj_description(oid, 'pg_class') FROM pg_class WHERE relname ~ '^zk_' AND relkind <> 'i'
 	UNION SELECT obj_description(oid, 'pg_proc') FROM pg_proc WHERE proname ~ '^zk_'}), "zklock-target $version", "each object shows the extension's version");
 is(as('owner', $tables) . as('billing', $first_tick), 't', 'a first tick');
@@ -159,12 +161,13 @@ check_target('restored without privileges', $node, $db);
 # To the extension
 create_database($full, 'accounts');
 shell($full, 'owner', 'psql -X -f target.sql accounts');
-install_target($full, 'accounts');
+install_target($full, 'accounts', 'GRANT SELECT ON zk_fence TO visitor');
 my $move = slurp_file("$root/doc/examples/target_to_extension.sql");
 like(run_as($full, 'accounts', undef, "BEGIN; CREATE VIEW ticks AS TABLE zk_fence_remote; $move"), qr/ERROR:  2BP01/, 'the move drops no dependent object');
 is(run_as($full, 'accounts', undef, $move), '', 'the move to the extension');
 is(sql($full, q{SELECT count(*) FROM pg_description WHERE description ~ '^zklock-target'}, 'accounts'), 0, 'leaves no object of the file');
 check_target('moved to the extension', $full, 'accounts');
+is(run_as($full, 'accounts', 'visitor', q{SELECT token FROM zk_fence WHERE resource = 'job'}), 5, 'a reader keeps its grant');
 like(run_as($full, 'accounts', undef, $move), qr/does not belong to zklock-target\.sql/, 'a second move is refused');
 like(run_file($full, 'accounts', 'owner'), qr/42710: .* belongs to the extension zklock/, 'and so is the file');
 
