@@ -3,7 +3,7 @@
  * attempt.c
  *	  The steps of one attempt at a tick, for the procedures and for zk_job_begin.
  *
- * choice.c has the steps that precede the lock.
+ * This file reads and writes, and words the verdicts. rules/call.h decides.
  *
  * A successful attempt reports before it releases the lock, so zk_jobs never takes it for one that
  * has died. A failed attempt releases first, because the coordinator may be the reason.
@@ -14,6 +14,7 @@
  */
 #include "postgres.h"
 
+#include "executor/spi.h"
 #include "miscadmin.h"
 #include "storage/lwlock.h"
 #include "utils/builtins.h"
@@ -21,8 +22,10 @@
 
 #include "backend/args.h"
 #include "backend/guard/guard.h"
-#include "backend/job/choice.h"
+#include "backend/job/attempt.h"
 #include "backend/job/history.h"
+#include "backend/job/stored.h"
+#include "backend/job/target.h"
 #include "backend/messages.h"
 #include "common/encoding.h"
 #include "common/settings.h"
@@ -37,9 +40,8 @@ zkl_attempt_init(ZklAttempt *attempt, FunctionCallInfo fcinfo)
 	zkl_name_argument(fcinfo, lock);
 	zkl_store_init(&attempt->store, lock, ZKL_STORE_REQUIRED);
 	attempt->name = text_to_cstring(PG_GETARG_TEXT_PP(0));
-	attempt->horizon = DT_NOEND;
-	attempt->lacked = DT_NOBEGIN;
-	zkl_copy_utf8(attempt->caller, sizeof(attempt->caller), zkl_server_name);
+	zkl_call_init(&attempt->call, timestamptz_to_str);
+	zkl_copy_utf8(attempt->call.caller, sizeof(attempt->call.caller), zkl_server_name);
 }
 
 void
@@ -57,87 +59,211 @@ zkl_attempt_hold(const ZklAttempt *attempt)
 {
 	ZklHold    *hold = NULL;
 
-	while ((hold = zkl_holds_next(attempt->store.name, hold)) != NULL && hold->token != attempt->token)
+	while ((hold = zkl_holds_next(attempt->store.name, hold)) != NULL && hold->token != attempt->call.token)
 		continue;
 	return hold;
 }
 
 static void
-log_limit(const ZklAttempt *attempt, TimestampTz tick)
+read_progress(ZklAttempt *attempt, ZklReading reading)
 {
-	if (tick != DT_NOBEGIN)
+	ZklCall    *call = &attempt->call;
+	ZklProgress *progress = &call->progress;
+
+	progress->last = progress->unfinished = DT_NOBEGIN;
+	if (call->has_target)
+		(void) zkl_target_last_tick(attempt->target, attempt->name, &progress->last);
+	else
+		zkl_tick_progress(attempt->store.name, reading == ZKL_READING_STALE, &progress->last, &progress->unfinished);
+	progress->has_last = progress->last != DT_NOBEGIN;
+	progress->has_unfinished = progress->unfinished != DT_NOBEGIN;
+	call->reading = reading;
+	call->now = GetCurrentTimestamp();
+}
+
+/* Continues after a read of the job record: checks it, and reads what else a decision needs. */
+static void
+read_facts(ZklAttempt *attempt, ZklReading reading)
+{
+	ZklCall    *call = &attempt->call;
+	const ZklRecord *record = &attempt->store.record;
+
+	zkl_store_require_valid(&attempt->store);
+	if (call->uses_stored)
+		zkl_store_require_schedule(&attempt->store);
+	if (zkl_record_is_scheduled(record) && zkl_stored_calendar(record, attempt->store.name, ERROR, &call->stored) &&
+		!zkl_call_join(call, record))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("this call does not match the mode \"%s\" of job \"%s\"", zkl_job_modes[record->mode], attempt->name),
+				 errdetail("A call in another mode could repeat ticks."),
+				 attempt->is_client ? errhint("Run a job with a target with zk_job_run_due.") :
+				 record->mode == ZKL_JOB_TARGET ? errhint("Specify the argument \"target\".") :
+				 call->has_target ? errhint("Omit the argument \"target\", or change the mode with zk_job_schedule.") :
+				 errhint("Change the argument \"retry\", or call zk_job_run_due.")));
+	call->now = GetCurrentTimestamp();
+	if (zkl_call_needs_progress(call, record))
+		read_progress(attempt, reading);
+}
+
+/* Logs a tick that max_attempts has skipped. */
+static void
+log_limit(const ZklAttempt *attempt)
+{
+	if (attempt->call.limited != DT_NOBEGIN)
 		ereport(LOG,
 				(errmsg("zklock: job \"%s\": tick %s is skipped, because it has reached max_attempts", attempt->name,
-						timestamptz_to_str(tick)),
+						timestamptz_to_str(attempt->call.limited)),
+				 errhidestmt(true), errhidecontext(true)));
+}
+
+/* Raises the warning and the error of a decision. The job record must have been written. */
+static void
+raise_verdict(ZklAttempt *attempt)
+{
+	const ZklCall *call = &attempt->call;
+
+	if (call->lacked != DT_NOBEGIN && !attempt->warned_of_lack)
+		ereport(WARNING,
+				(errmsg("the target of job \"%s\" lacks the finished tick %s", attempt->name, timestamptz_to_str(call->lacked)),
+				 errdetail("The open ticks that it lacks run again."),
+				 errhint("Unless the ticks were reset on purpose, check that all servers have the same target, and that it has not lost data.")));
+	attempt->warned_of_lack = call->lacked != DT_NOBEGIN;
+	if (call->error == ZKL_CALL_OFF_SCHEDULE)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("the last tick of job \"%s\" is not in this schedule", attempt->name),
+				 errdetail("The last tick is %s.", timestamptz_to_str(call->plan.tick)),
+				 errhint("To change a schedule, set first_at to its first new tick, %s. "
+						 "If the record was reset to another time, or the time zone data has changed, set it to a tick of the schedule with %s.%s",
+						 call->uses_stored ? "with zk_job_schedule" : "on all servers",
+						 call->has_target ? "zk_fence_once_reset in the target" : "zk_tick_reset",
+						 call->uses_stored ? " If it was an added tick, call zk_job_skip with it." : "")));
+	if (call->error == ZKL_CALL_FOREIGN_TICK)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("tick %s is not in the stored schedule of job \"%s\"", timestamptz_to_str(call->plan.tick), attempt->name),
+				 errdetail("The stored schedule is \"%s\" in time zone \"%s\".", attempt->store.record.schedule, attempt->store.record.zone),
+				 errhint("Call zk_job_run_due, which uses the stored schedule and its first_at.")));
+}
+
+/* The remote transaction of a target has one snapshot. */
+static void
+end_remote_snapshot(const ZklAttempt *attempt)
+{
+	if (attempt->call.has_target)
+		SPI_commit();
+}
+
+/*
+ * An answer from slightly old data is that of a slightly earlier call. So current data is read
+ * only to write the record, or to report that a schedule is missing.
+ */
+bool
+zkl_attempt_find_tick(ZklAttempt *attempt)
+{
+	ZklCall    *call = &attempt->call;
+	ZklStore   *store = &attempt->store;
+	bool		found;
+
+	/* A call that has a calendar needs the job record only for an open tick. */
+	if (!call->uses_stored || call->now != 0)
+	{
+		read_progress(attempt, ZKL_READING_STALE);
+		if (zkl_call_is_idle(call, &store->record))
+		{
+			raise_verdict(attempt);
+			return false;
+		}
+		end_remote_snapshot(attempt);
+	}
+
+	zkl_store_peek(store);
+	if (!store->exists && !call->uses_stored)
+		return true;
+	if (call->uses_stored && !zkl_record_is_scheduled(&store->record))
+		zkl_store_read(store);
+	read_facts(attempt, ZKL_READING_STALE);
+	found = zkl_call_before_lock(call, &store->record);
+	if (zkl_store_is_changed(store))
+	{
+		do
+		{
+			end_remote_snapshot(attempt);
+			zkl_store_read(store);
+			read_facts(attempt, ZKL_READING_CURRENT);
+			found = zkl_call_before_lock(call, &store->record);
+		} while (!zkl_store_write(store));
+	}
+	raise_verdict(attempt);
+	return found;
+}
+
+void
+zkl_attempt_found_busy(ZklAttempt *attempt)
+{
+	ZklStore	store = attempt->store;
+
+	zkl_call_found_busy(&attempt->call, &store.record);
+	if (!zkl_store_is_changed(&store))
+		return;
+	zkl_store_init(&store, attempt->store.name, ZKL_STORE_OPTIONAL);
+	do
+	{
+		zkl_store_read(&store);
+		zkl_call_found_busy(&attempt->call, &store.record);
+	} while (!zkl_store_write(&store));
+}
+
+void
+zkl_attempt_log_outcome(const ZklAttempt *attempt)
+{
+	if (strcmp(attempt->call.outcome, "too late") == 0)
+		ereport(LOG,
+				(errmsg("zklock: job \"%s\": too late for tick %s", attempt->name, timestamptz_to_str(zkl_call_missed_tick(&attempt->call))),
 				 errhidestmt(true), errhidecontext(true)));
 }
 
 bool
 zkl_attempt_start(ZklAttempt *attempt)
 {
+	ZklCall    *call = &attempt->call;
 	ZklStore   *store = &attempt->store;
-	ZklRecord  *record = &store->record;
 	ZklReading	reading = ZKL_READING_CURRENT;
-	TimestampTz given_up = DT_NOBEGIN;
-	bool		plan_is_outdated;
-	bool		starts;
+	bool		decided;
 
 	attempt->started_at = zkl_now();
+	attempt->claim = NULL;
+	call->limited = DT_NOBEGIN;
 	do
 	{
 		zkl_store_read(store);
 
-		/*
-		 * The limit also covers a target that hangs while the progress is
-		 * read.
-		 */
-		zkl_entry_limit_time(zkl_attempt_hold(attempt)->entryno, attempt->started_at, record->timeout);
+		/* This also covers a target that hangs while the progress is read. */
+		zkl_entry_limit_time(zkl_attempt_hold(attempt)->entryno, attempt->started_at, store->record.timeout);
 
-		/*
-		 * The last write may have succeeded, and been followed by another
-		 * one.
-		 */
-		if (attempt->started && record->token == attempt->token)
+		/* The last write may have succeeded, and been followed by another. */
+		if (call->started && store->record.token == call->token)
 			break;
-		attempt->started = false;
-		starts = zkl_choice_plan(attempt, reading);
+		call->started = false;
+		read_facts(attempt, reading);
 		reading = ZKL_READING_SAME_SNAPSHOT;
-
-		/*
-		 * If the lock is certain now, no later holder has written what was
-		 * read.
-		 */
 		zkl_guard_check();
-		if (record->unreported && record->retry_delay > 0)
-			record->found_dead_at = GetCurrentTimestamp();
-		zkl_status_abandon(record);
-		plan_is_outdated = zkl_status_enforce_limit(record);
-		if (plan_is_outdated)
-			given_up = record->tick;
-		else if (starts && zkl_choice_has_turn(attempt))
-		{
-			ZklTurnCall call = zkl_choice_turn_call(attempt, record);
+		decided = zkl_call_under_lock(call, &store->record);
+	} while (!zkl_store_write(store) || !decided);
 
-			zkl_status_start(record, &call, attempt->caller, attempt->token);
-			attempt->started = true;
-			attempt->claim = NULL;
-		}
-	} while (!zkl_store_write(store) || plan_is_outdated);
-
-	log_limit(attempt, given_up);
-	zkl_choice_refuse_off_schedule(attempt);
-	if (attempt->started)
-		zkl_history_start(store->name, attempt->token, attempt->plan.tick, attempt->caller);
-	zkl_choice_warn_of_lack(attempt);
-	return attempt->started;
+	log_limit(attempt);
+	if (call->started)
+		zkl_history_start(store->name, call->token, call->plan.tick, call->caller);
+	raise_verdict(attempt);
+	return call->started;
 }
 
 bool
 zkl_attempt_claim(ZklAttempt *attempt)
 {
-	attempt->claim = zkl_tick_claim_as_holder(attempt->store.name, attempt->token, attempt->plan.tick,
-											  attempt->mode == ZKL_JOB_RETRY,
-											  zkl_record_is_scheduled(&attempt->store.record));
+	attempt->claim = zkl_tick_claim_as_holder(attempt->store.name, attempt->call.token, attempt->call.plan.tick,
+											  attempt->call.mode == ZKL_JOB_RETRY, zkl_record_is_scheduled(&attempt->store.record));
 	if (attempt->claim == NULL)
 	{
 		zkl_attempt_end(attempt, ZKL_ENDING_VOID, NULL);
@@ -150,44 +276,44 @@ zkl_attempt_claim(ZklAttempt *attempt)
 void
 zkl_attempt_warn_of_gap(const ZklAttempt *attempt)
 {
-	const ZklPlan *plan = &attempt->plan;
+	const ZklPlan *plan = &attempt->call.plan;
+	ZklGap		gap = zkl_call_gap(&attempt->call);
 
-	if (plan->gives_up && attempt->progress.unfinished > attempt->progress.skipped_to)
+	if (gap.unfinished != DT_NOBEGIN)
 		ereport(WARNING,
-				(errmsg("job \"%s\" abandons its unfinished tick %s", attempt->name,
-						timestamptz_to_str(attempt->progress.unfinished))));
-	if (attempt->progress.has_extra && plan->tick > attempt->progress.skipped_to)
+				(errmsg("job \"%s\" abandons its unfinished tick %s", attempt->name, timestamptz_to_str(gap.unfinished))));
+	if (gap.added != DT_NOBEGIN)
 		ereport(WARNING,
-				(errmsg("job \"%s\" abandons its added tick %s", attempt->name, timestamptz_to_str(attempt->progress.skipped_to))));
+				(errmsg("job \"%s\" abandons its added tick %s", attempt->name, timestamptz_to_str(gap.added))));
 	if (plan->skipped > 0)
 		ereport(WARNING,
-				(attempt->calendar.pattern.is_cron && plan->skipped == ZKL_CALENDAR_MAX_COUNT ?
+				(attempt->call.calendar.pattern.is_cron && plan->skipped == ZKL_CALENDAR_MAX_COUNT ?
 				 errmsg("job \"%s\" skips at least %d ticks before %s", attempt->name, ZKL_CALENDAR_MAX_COUNT,
 						timestamptz_to_str(plan->tick)) :
 				 errmsg_plural("job \"%s\" skips %lld tick before %s", "job \"%s\" skips %lld ticks before %s",
 							   plan->skipped, attempt->name, (long long) plan->skipped, timestamptz_to_str(plan->tick)),
-				 attempt->lacked == DT_NOBEGIN ? errhint("Set or raise max_delay to run missed ticks later.") : 0));
+				 attempt->call.lacked == DT_NOBEGIN ? errhint("Set or raise max_delay to run missed ticks later.") : 0));
 }
 
 void
 zkl_attempt_end(ZklAttempt *attempt, ZklEnding ending, const char *error)
 {
 	const ZklHold *hold = zkl_attempt_hold(attempt);
-	ZklReport	report = {.ending = ending, .token = attempt->token, .now = GetCurrentTimestamp()};
-	TimestampTz given_up = DT_NOBEGIN;
+	ZklReport	report = {.ending = ending, .token = attempt->call.token, .now = GetCurrentTimestamp()};
 	ZklStore	store;
 
 	if (hold != NULL)
 		zkl_entry_limit_time(hold->entryno, 0, 0);
-	report.caller = zkl_turns_caller(attempt->caller);
+	report.caller = zkl_turns_caller(attempt->call.caller);
 	report.duration = Max(zkl_now() - attempt->started_at, 1);
-	report.tick_is_over = ending == ZKL_ENDING_DONE || (attempt->mode == ZKL_JOB_NO_RETRY && attempt->claim != NULL);
+	report.tick_is_over = ending == ZKL_ENDING_DONE || (attempt->call.mode == ZKL_JOB_NO_RETRY && attempt->claim != NULL);
 	if (error != NULL)
-		report.error = psprintf("%s: %s", attempt->caller, zkl_guess_utf8(error));
-	if (error != NULL && attempt->lacked != DT_NOBEGIN)
-		report.error = psprintf("%s; %s", report.error, zkl_choice_describe_lack(attempt));
-	attempt->started = false;
-	zkl_history_end(attempt->store.name, attempt->token, ending, error);
+		report.error = psprintf("%s: %s", attempt->call.caller, zkl_guess_utf8(error));
+	if (error != NULL && attempt->call.lacked != DT_NOBEGIN)
+		report.error = psprintf("%s; " ZKL_LACK_TEXT, report.error, timestamptz_to_str(attempt->call.lacked));
+	attempt->call.started = false;
+	attempt->call.limited = DT_NOBEGIN;
+	zkl_history_end(attempt->store.name, attempt->call.token, ending, error);
 
 	if (INTERRUPTS_CAN_BE_PROCESSED())
 		zkl_store_init(&store, attempt->store.name, ZKL_STORE_OPTIONAL);
@@ -199,10 +325,10 @@ zkl_attempt_end(ZklAttempt *attempt, ZklEnding ending, const char *error)
 		zkl_store_read(&store);
 		zkl_status_report(&store.record, &report);
 		if (zkl_status_enforce_limit(&store.record))
-			given_up = store.record.tick;
+			attempt->call.limited = store.record.tick;
 	} while (!zkl_store_write(&store));
 	if (!store.failed)
-		log_limit(attempt, given_up);
+		log_limit(attempt);
 	else
 		ereport(LOG,
 				(errmsg("zklock: could not record the end of the attempt in the record of job \"%s\"", attempt->name),
@@ -253,7 +379,7 @@ zkl_attempt_abort(ZklAttempt *attempt, const ErrorData *error, const char *remar
 	/* A broken lock looks like a cancel, but the coordinator has answered. */
 	zkl_guard_refresh();
 	attempt->canceled = error->sqlerrcode == ERRCODE_QUERY_CANCELED && (hold == NULL || hold->loss != ZKL_LOSS_BROKEN);
-	text = attempt->started ? describe_error(attempt, error) : NULL;
+	text = attempt->call.started ? describe_error(attempt, error) : NULL;
 	zkl_attempt_release(attempt);
 	if (text == NULL)
 		return false;

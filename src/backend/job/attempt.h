@@ -24,34 +24,20 @@
 #include "fmgr.h"
 
 #include "backend/holds.h"
-#include "backend/job/rules/status.h"
+#include "backend/job/rules/call.h"
 #include "backend/job/store.h"
 #include "backend/lock/ticks.h"
 
 typedef struct ZklAttempt
 {
-	/* The caller can change these after zkl_attempt_init(). */
-	bool		uses_stored;	/* take the calendar and the mode from the job
-								 * record */
-	ZklCalendar calendar;
-	ZklJobMode	mode;
+	/* The caller can change these three after zkl_attempt_init(). */
+	ZklCall		call;
 	Oid			target;			/* InvalidOid = none; else SPI is connected */
-	TimestampTz horizon;		/* no later tick is chosen */
 	bool		is_client;		/* zk_job_begin */
-	char		caller[ZKL_CALLER_SIZE];	/* UTF-8 */
 
 	const char *name;			/* in the database's encoding */
 	ZklStore	store;			/* its name is that of the lock */
-	ZklProgress progress;		/* as read last */
-	ZklPlan		plan;			/* made from that */
-	TimestampTz planned_at;
-	const char *outcome;
-	TimestampTz lacked;			/* a finished tick that the target lacks, or
-								 * DT_NOBEGIN */
 	bool		warned_of_lack;
-
-	int64		token;			/* of the lock; 0 = not acquired */
-	bool		started;		/* and has not ended */
 	bool		canceled;		/* so the report must not take long */
 	ZklTime		started_at;
 	ZklTickClaim *claim;
@@ -72,7 +58,7 @@ extern void zkl_attempt_found_busy(ZklAttempt *attempt);
 /* Logs the outcome "too late". Call it once, at the end of a call. */
 extern void zkl_attempt_log_outcome(const ZklAttempt *attempt);
 
-/* The backend must hold the lock, with attempt->token. */
+/* The backend must hold the lock, with attempt->call.token. */
 extern bool zkl_attempt_start(ZklAttempt *attempt);
 
 /* Returns false, and ends the attempt, if the tick is over. Else it warns as the next function. */

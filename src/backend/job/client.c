@@ -69,12 +69,12 @@ forget_ended(void)
 		Client	   *client = *link;
 		const ZklHold *hold = zkl_attempt_hold(&client->attempt);
 
-		if (client->attempt.started && hold != NULL && hold->backend_count > 0)
+		if (client->attempt.call.started && hold != NULL && hold->backend_count > 0)
 		{
 			link = &client->next;
 			continue;
 		}
-		if (client->attempt.started)
+		if (client->attempt.call.started)
 			zkl_attempt_end(&client->attempt, ZKL_ENDING_FAILED, "the lock was released before zk_job_end");
 		*link = client->next;
 		MemoryContextDelete(client->context);
@@ -100,7 +100,7 @@ set_caller(ZklAttempt *attempt, FunctionCallInfo fcinfo)
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("caller must not be empty"),
 				 errhint("Specify the name of the client's host, or omit it to use zklock.server_name.")));
-	zkl_copy_as_utf8(attempt->caller, sizeof(attempt->caller), caller);
+	zkl_copy_as_utf8(attempt->call.caller, sizeof(attempt->call.caller), caller);
 }
 
 /* Returns true with the lock and a tick. Otherwise the outcome is set, and the lock may be held. */
@@ -109,8 +109,8 @@ take_tick(ZklAttempt *attempt)
 {
 	if (!zkl_attempt_find_tick(attempt))
 		return false;
-	attempt->token = zkl_acquire(attempt->store.name, ZKL_MODE_EXCLUSIVE, false, true, 0);
-	if (attempt->token == 0)
+	attempt->call.token = zkl_acquire(attempt->store.name, ZKL_MODE_EXCLUSIVE, false, true, 0);
+	if (attempt->call.token == 0)
 	{
 		zkl_attempt_found_busy(attempt);
 		return false;
@@ -161,8 +161,8 @@ begin(FunctionCallInfo fcinfo)
 
 	client->context = context;
 	zkl_attempt_init(attempt, fcinfo);
-	attempt->uses_stored = attempt->is_client = true;
-	attempt->outcome = "standby";
+	attempt->call.uses_stored = attempt->is_client = true;
+	attempt->call.outcome = "standby";
 	zkl_early_error_check(attempt, check_call, fcinfo, attempt);
 	PG_TRY();
 	{
@@ -184,10 +184,10 @@ answer_anew(FunctionCallInfo fcinfo, Answer *answer)
 	Client	   *client = begin(fcinfo);
 
 	answer->call = fcinfo->flinfo;
-	answer->outcome = client->attempt.started ? "started" : client->attempt.outcome;
-	answer->tick = client->attempt.plan.tick;
-	answer->token = client->attempt.started ? client->attempt.token : 0;
-	if (client->attempt.started)
+	answer->outcome = client->attempt.call.started ? "started" : client->attempt.call.outcome;
+	answer->tick = client->attempt.call.plan.tick;
+	answer->token = client->attempt.call.started ? client->attempt.call.token : 0;
+	if (client->attempt.call.started)
 	{
 		MemoryContextSetParent(client->context, TopMemoryContext);
 		client->next = clients;
@@ -308,7 +308,7 @@ zkl_job_end(PG_FUNCTION_ARGS)
 	}
 
 	require_lock(attempt, error);
-	if (error == NULL && attempt->mode == ZKL_JOB_RETRY && zkl_has_written())
+	if (error == NULL && attempt->call.mode == ZKL_JOB_RETRY && zkl_has_written())
 		ereport(ERROR,
 				(errcode(ERRCODE_ACTIVE_SQL_TRANSACTION),
 				 errmsg("zk_job_end cannot record a success in a transaction that has written"),

@@ -28,7 +28,7 @@ time_for(const ZklAttempt *attempt, const ErrorData *error)
 {
 	/* A missing coordinator has its own alert, and zk_jobs derives the other. */
 	if (error->sqlerrcode == ZKL_ERRCODE_COORDINATOR_UNAVAILABLE ||
-		(attempt->uses_stored && attempt->plan.verdict == ZKL_VERDICT_OFF_SCHEDULE && !attempt->progress.has_unfinished))
+		(attempt->call.uses_stored && attempt->call.plan.verdict == ZKL_VERDICT_OFF_SCHEDULE && !attempt->call.progress.has_unfinished))
 		return 0;
 	if (error->sqlerrcode != ERRCODE_QUERY_CANCELED)
 		return ZKL_STORE_TIMEOUT_MS;
@@ -52,7 +52,7 @@ zkl_early_error_record(const ZklAttempt *attempt, const ErrorData *error)
 		return;
 	HOLD_INTERRUPTS();
 	LWLockReleaseAll();
-	text = psprintf("%s: %s: %s", attempt->caller, unpack_sql_state(error->sqlerrcode),
+	text = psprintf("%s: %s: %s", attempt->call.caller, unpack_sql_state(error->sqlerrcode),
 					zkl_guess_utf8(error->message != NULL ? error->message : ""));
 
 	/* postgres_fdw has the reason why it could not connect only there. */

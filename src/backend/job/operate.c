@@ -1,9 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * operate.c
- *	  Operate a job: unschedule, pause, resume or skip it, add a tick, or set its retries.
+ *	  The functions that store, change and remove a job's schedule.
  *
- * change.h describes the loop that each of them runs.
+ * Each reads the job record, lets rules/change.h decide, and writes the record in the loop of
+ * store.h. It then words the verdict. A change is not transactional.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -11,20 +12,267 @@
  */
 #include "postgres.h"
 
+#include "access/xact.h"
+#include "miscadmin.h"
+#include "storage/ipc.h"
+#include "utils/builtins.h"
 #include "utils/timestamp.h"
 
 #include "backend/args.h"
 #include "backend/functions.h"
-#include "backend/job/change.h"
+#include "backend/job/mistakes.h"
+#include "backend/job/rules/change.h"
+#include "backend/job/schedule.h"
+#include "backend/job/store.h"
 #include "backend/job/stored.h"
+#include "backend/lock/ticks.h"
 #include "backend/messages.h"
+#include "backend/preconditions.h"
+#include "common/encoding.h"
 
+/* Of zk_job_schedule. */
+enum
+{
+	ARG_NAME,
+	ARG_SCHEDULE,
+	ARG_TIME_ZONE,
+	ARG_MODE,
+	ARG_MAX_DELAY,
+	ARG_TIMEOUT,
+	ARG_FIRST_AT
+};
+
+/* One call. The texts are converted before the write, because an error can follow. */
+typedef struct Operation
+{
+	ZklStore	store;
+	ZklChange	change;
+	ZklCalendar calendar;		/* of the record as read */
+	const char *job;
+	const char *user;
+	const char *action;			/* for the log */
+} Operation;
+
+ZKL_SQL_FUNCTION(zkl_job_schedule);
 ZKL_SQL_FUNCTION(zkl_job_unschedule);
 ZKL_SQL_FUNCTION(zkl_job_pause);
 ZKL_SQL_FUNCTION(zkl_job_resume);
 ZKL_SQL_FUNCTION(zkl_job_skip);
 ZKL_SQL_FUNCTION(zkl_job_add_tick);
 ZKL_SQL_FUNCTION(zkl_job_set_retry);
+
+/* The first argument of each function is the job's name. */
+static Operation *
+begin(FunctionCallInfo fcinfo)
+{
+	Operation  *op = palloc(sizeof(Operation));
+	char		name[ZKL_NAME_MAX + 1];
+	char	   *user;
+
+	zkl_refuse_wrong_process();
+	zkl_name_argument(fcinfo, name);
+	user = GetUserNameFromId(GetUserId(), false);
+	zkl_store_init(&op->store, name, ZKL_STORE_OPERATOR);
+	zkl_change_init(&op->change, zkl_guess_utf8(user), timestamptz_to_str);
+	op->job = zkl_text_for_message(op->store.name);
+	op->user = zkl_show_bytes(user, ZKL_TEXT_MESSAGE);
+	return op;
+}
+
+/* Reads the record, which must have a schedule. */
+static ZklRecord *
+read_scheduled(Operation *op)
+{
+	zkl_store_read(&op->store);
+	zkl_store_require_schedule(&op->store);
+	return &op->store.record;
+}
+
+/* Reads what else a decision needs to know about "record". An unknown time zone is reported at "elevel". */
+static void
+read_facts(Operation *op, const ZklRecord *record, int elevel)
+{
+	ZklStore   *store = &op->store;
+	ZklChange  *change = &op->change;
+	bool		has_calendar = zkl_record_is_scheduled(record) && zkl_stored_calendar(record, store->name, elevel, &op->calendar);
+	TimestampTz unfinished;
+
+	change->exists = store->exists;
+	change->calendar = has_calendar ? &op->calendar : NULL;
+	change->attempt_runs = record->unreported && zkl_store_attempt_holds_lock(store);
+	change->lock_is_taken = !store->exists && store->record.mode == ZKL_JOB_TARGET && zkl_store_lock_is_taken(store);
+	zkl_tick_progress_for_operator(store->name, &change->last, &unfinished);
+	change->claimed = Max(change->last, unfinished);
+	change->now = GetCurrentTimestamp();
+}
+
+static void
+log_change(const Operation *op, bool confirmed)
+{
+	if (op->store.sent)
+		ereport(LOG,
+				(errmsg("zklock: job \"%s\": user \"%s\" %s%s", op->job, op->user, op->action,
+						confirmed ? "" : ", but the coordinator has not confirmed that"),
+				 errhidestmt(true), errhidecontext(true)));
+}
+
+static void
+log_unconfirmed(int code, Datum op)
+{
+	log_change((const Operation *) DatumGetPointer(op), false);
+}
+
+/* Calls zkl_store_write() or zkl_store_remove(), and logs the change, also if its result stays unknown. */
+static bool
+write_logged(Operation *op, bool (*write) (ZklStore *), const char *action)
+{
+	bool		written;
+
+	op->action = action;
+	PG_ENSURE_ERROR_CLEANUP(log_unconfirmed, PointerGetDatum(op));
+	{
+		written = write(&op->store);
+	}
+	PG_END_ENSURE_ERROR_CLEANUP(log_unconfirmed, PointerGetDatum(op));
+	if (written)
+		log_change(op, true);
+	return written;
+}
+
+static Datum
+return_next_tick(FunctionCallInfo fcinfo, const ZklRecord *record, const ZklCalendar *calendar)
+{
+	TimestampTz tick = zkl_status_next_tick(record, calendar, GetCurrentTimestamp());
+
+	if (tick == ZKL_CALENDAR_NEVER)
+		PG_RETURN_NULL();
+	PG_RETURN_TIMESTAMPTZ(tick);
+}
+
+/* Returns a positive interval in microseconds, or 0 for a null. */
+static int64
+duration_argument(FunctionCallInfo fcinfo, int argno, const char *name, const char *hint)
+{
+	return PG_ARGISNULL(argno) ? 0 : zkl_schedule_duration(PG_GETARG_INTERVAL_P(argno), name, hint);
+}
+
+static char *
+describe_duration(int64 length)
+{
+	return length > 0 ? psprintf("%.3f s", (double) length / USECS_PER_SEC) : pstrdup("none");
+}
+
+static ZklJobMode
+mode_argument(FunctionCallInfo fcinfo)
+{
+	char	   *given = text_to_cstring(PG_GETARG_TEXT_PP(ARG_MODE));
+
+	for (ZklJobMode mode = ZKL_JOB_RETRY; mode < ZKL_JOB_MODES; mode++)
+		if (pg_strcasecmp(given, zkl_job_modes[mode]) == 0)
+			return mode;
+	ereport(ERROR,
+			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+			 errmsg("invalid job mode \"%s\"", given),
+			 errhint("The modes are \"target\", \"retry\" and \"no retry\".")));
+	pg_unreachable();
+}
+
+/* Applies the arguments of zk_job_schedule. An omitted first_at keeps the stored one. */
+static void
+apply_arguments(FunctionCallInfo fcinfo, ZklRecord *record)
+{
+	zkl_require_argument(fcinfo, ARG_SCHEDULE, "schedule");
+	zkl_require_argument(fcinfo, ARG_TIME_ZONE, "time_zone");
+	zkl_require_argument(fcinfo, ARG_MODE, "mode");
+	if (!PG_ARGISNULL(ARG_FIRST_AT))
+		record->first_at = zkl_schedule_first_at(PG_GETARG_TIMESTAMPTZ(ARG_FIRST_AT));
+	record->mode = mode_argument(fcinfo);
+	record->max_delay = duration_argument(fcinfo, ARG_MAX_DELAY, "max_delay", "Omit it to run only the latest tick.");
+	record->timeout = duration_argument(fcinfo, ARG_TIMEOUT, "timeout", "Omit it for no time limit.");
+	zkl_stored_set(record, text_to_cstring(PG_GETARG_TEXT_PP(ARG_SCHEDULE)), text_to_cstring(PG_GETARG_TEXT_PP(ARG_TIME_ZONE)));
+}
+
+static char *
+describe_ticks(const ZklRecord *record)
+{
+	return psprintf("schedule \"%s\", time zone \"%s\", mode \"%s\" and first_at %s",
+					record->schedule, zkl_text_for_message(record->zone), zkl_job_modes[record->mode],
+					record->first_at != DT_NOBEGIN ? timestamptz_to_str(record->first_at) : "null");
+}
+
+static char *
+describe_schedule(const ZklRecord *record)
+{
+	return psprintf("set the schedule \"%s\", time zone \"%s\", mode \"%s\", max_delay %s, timeout %s, first_at %s",
+					record->schedule, record->zone, zkl_job_modes[record->mode],
+					describe_duration(record->max_delay), describe_duration(record->timeout),
+					record->first_at != DT_NOBEGIN ? timestamptz_to_str(record->first_at) : "none");
+}
+
+static void
+refuse_schedule(const Operation *op, const ZklRecord *old, ZklChangeError error)
+{
+	const char *old_mode = op->store.exists ? psprintf("\"%s\"", zkl_job_modes[old->mode]) : "\"retry\" or \"no retry\"";
+
+	if (error == ZKL_CHANGE_NEEDS_FIRST_AT)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("changing the ticks or the mode of job \"%s\" requires a first_at that is not in the past", op->job),
+				 errdetail("The job has %s. The call has %s.", describe_ticks(old), describe_ticks(&op->store.record)),
+				 errhint("To keep the time zone and the mode, repeat them and omit first_at. "
+						 "To change them, set first_at to the first new tick; earlier ticks are then given up.")));
+	if (error == ZKL_CHANGE_REPEATS)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("mode \"%s\" could repeat ticks of job \"%s\"", zkl_job_modes[op->store.record.mode], op->job),
+				 errdetail("The job has run in mode %s, which keeps its progress elsewhere. Tick %s could start again.",
+						   old_mode, timestamptz_to_str(op->change.tick)),
+				 errhint("Specify the mode %s, or set first_at to a time after %s.", old_mode, timestamptz_to_str(op->change.latest))));
+}
+
+/*
+ * zk_job_schedule(name text, schedule text, time_zone text, mode text, max_delay interval,
+ * timeout interval, first_at timestamptz) returns timestamptz
+ */
+Datum
+zkl_job_schedule(PG_FUNCTION_ARGS)
+{
+	Operation  *op = begin(fcinfo);
+	ZklRecord  *record = &op->store.record;
+	ZklRecord	old;
+	ZklDefinition definition = {.old = &old, .has_first_at = !PG_ARGISNULL(ARG_FIRST_AT)};
+
+	definition.transaction_start = GetCurrentTransactionStartTimestamp();
+	do
+	{
+		zkl_store_read(&op->store);
+		zkl_store_require_valid(&op->store);
+		old = *record;
+		apply_arguments(fcinfo, record);
+		(void) zkl_stored_calendar(record, op->store.name, ERROR, &definition.calendar);
+		if (!zkl_store_is_changed(&op->store))
+			continue;
+		read_facts(op, &old, DEBUG1);
+		refuse_schedule(op, &old, zkl_change_schedule(&op->change, record, &definition));
+	} while (!write_logged(op, zkl_store_write, describe_schedule(record)));
+
+	if (op->change.running != DT_NOBEGIN)
+		ereport(WARNING,
+				(errmsg("job \"%s\" gives up its running tick if that attempt fails", op->job),
+				 errdetail("The tick is %s.", timestamptz_to_str(op->change.running))));
+	if (op->change.given_up != DT_NOBEGIN)
+		ereport(WARNING,
+				(errmsg("job \"%s\" gives up the ticks of its old schedule that were due", op->job),
+				 errdetail("The first of them is %s.", timestamptz_to_str(op->change.given_up))));
+	if (zkl_status_is_off_schedule(record, &definition.calendar))
+		ereport(WARNING,
+				(errmsg("job \"%s\" cannot run, because its last tick is not in this schedule", op->job),
+				 errdetail("The last tick is %s. It was added, or belongs to another schedule.", timestamptz_to_str(record->last_tick)),
+				 errhint("Call zk_job_skip with that tick, or with the current time.")));
+	if (definition.has_first_at)
+		zkl_warn_about_session_zone(fcinfo, ARG_FIRST_AT, record->zone);
+	return return_next_tick(fcinfo, record, &definition.calendar);
+}
 
 /*
  * zk_job_unschedule(name text) returns boolean
@@ -34,243 +282,146 @@ ZKL_SQL_FUNCTION(zkl_job_set_retry);
 Datum
 zkl_job_unschedule(PG_FUNCTION_ARGS)
 {
-	ZklStore   *store = zkl_change_begin(fcinfo);
-	ZklRecord  *record = &store->record;
+	Operation  *op = begin(fcinfo);
+	ZklRecord  *record = &op->store.record;
 	bool		was_scheduled = false;
-	TimestampTz running = DT_NOBEGIN;
-	TimestampTz added = DT_NOBEGIN;
 
 	do
 	{
-		zkl_store_read(store);
-		was_scheduled |= store->invalid || zkl_record_is_scheduled(record);
+		zkl_store_read(&op->store);
+		was_scheduled |= op->store.invalid || zkl_record_is_scheduled(record);
 
 		/* Without a record, the last removal was executed. */
-		if (!store->exists)
+		if (!op->store.exists)
 			continue;
-		running = record->unreported && zkl_store_attempt_holds_lock(store) ? record->tick : DT_NOBEGIN;
-		added = zkl_status_has_extra(record) && record->extra != running ? record->extra : DT_NOBEGIN;
-	} while (!zkl_change_remove(store, was_scheduled ? "removed the schedule" : "removed the job record"));
+		read_facts(op, record, DEBUG1);
+		zkl_change_unschedule(&op->change, record);
+	} while (!write_logged(op, zkl_store_remove, was_scheduled ? "removed the schedule" : "removed the job record"));
 
-	if (running != DT_NOBEGIN)
+	if (op->change.running != DT_NOBEGIN)
 		ereport(WARNING,
-				(errmsg("an attempt of job \"%s\" is still running", zkl_text_for_message(store->name)),
-				 errdetail("Its tick is %s. Only the log of its server will show how it ends.", timestamptz_to_str(running))));
-	if (added != DT_NOBEGIN)
+				(errmsg("an attempt of job \"%s\" is still running", op->job),
+				 errdetail("Its tick is %s. Only the log of its server will show how it ends.", timestamptz_to_str(op->change.running))));
+	if (op->change.added != DT_NOBEGIN)
 		ereport(WARNING,
-				(errmsg("job \"%s\" gives up its added tick %s", zkl_text_for_message(store->name), timestamptz_to_str(added))));
+				(errmsg("job \"%s\" gives up its added tick %s", op->job, timestamptz_to_str(op->change.added))));
 	PG_RETURN_BOOL(was_scheduled);
 }
 
 /* Returns true if that changed the job. */
 static bool
-set_paused(ZklStore *store, bool paused)
+set_paused(Operation *op, bool paused)
 {
 	do
 	{
-		zkl_store_read(store);
-		zkl_store_require_schedule(store);
-
-		/* No caller can take its turn during a pause. */
-		if (store->record.paused != paused)
-			store->record.turns.deadline = DT_NOBEGIN;
-		store->record.paused = paused;
-	} while (!zkl_change_write(store, paused ? "paused the job" : "resumed the job"));
-	return store->sent;
+		zkl_change_pause(read_scheduled(op), paused);
+	} while (!write_logged(op, zkl_store_write, paused ? "paused the job" : "resumed the job"));
+	return op->store.sent;
 }
 
 /* zk_job_pause(name text) returns boolean */
 Datum
 zkl_job_pause(PG_FUNCTION_ARGS)
 {
-	PG_RETURN_BOOL(set_paused(zkl_change_begin(fcinfo), true));
+	PG_RETURN_BOOL(set_paused(begin(fcinfo), true));
 }
 
 /* zk_job_resume(name text) returns boolean */
 Datum
 zkl_job_resume(PG_FUNCTION_ARGS)
 {
-	PG_RETURN_BOOL(set_paused(zkl_change_begin(fcinfo), false));
+	PG_RETURN_BOOL(set_paused(begin(fcinfo), false));
 }
 
 /* Returns DT_NOBEGIN for -infinity, which undoes every skip. */
 static TimestampTz
 up_to_argument(FunctionCallInfo fcinfo)
 {
-	TimestampTz up_to;
 	TimestampTz now = GetCurrentTimestamp();
 
 	zkl_require_argument(fcinfo, 1, "up_to");
-	up_to = PG_GETARG_TIMESTAMPTZ(1);
-	if (up_to > now)
+	if (PG_GETARG_TIMESTAMPTZ(1) > now)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("up_to must not be in the future"),
 				 errdetail("The current time is %s.", timestamptz_to_str(now)),
 				 errhint("Use zk_job_pause to keep future ticks from running.")));
-	return zkl_change_is_in_calendar(up_to) ? up_to : DT_NOBEGIN;
-}
-
-/*
- * Returns the time below which the skip must not go. An added tick, or one of an earlier schedule,
- * is valid only within the skip. And a target does not know the ticks that the tick record has, of
- * which "claimed" is the latest.
- */
-static TimestampTz
-lowest_skip(const ZklRecord *record, const ZklCalendar *calendar, TimestampTz claimed)
-{
-	TimestampTz first = zkl_calendar_next(calendar, DT_NOBEGIN);
-	TimestampTz recorded = record->mode == ZKL_JOB_TARGET ? record->last_tick : claimed;
-	TimestampTz lowest = record->extra;
-
-	if (record->unreported || record->failures > 0)
-		recorded = Max(recorded, record->tick);
-	if (recorded >= first && recorded <= record->skipped_to && !zkl_calendar_has_tick(calendar, recorded))
-		lowest = Max(lowest, recorded);
-	if (record->mode == ZKL_JOB_TARGET && claimed >= first && claimed <= record->skipped_to)
-		lowest = Max(lowest, claimed);
-	return lowest;
+	return PG_GETARG_TIMESTAMPTZ(1) >= ZKL_CALENDAR_BEGIN ? PG_GETARG_TIMESTAMPTZ(1) : DT_NOBEGIN;
 }
 
 /* zk_job_skip(name text, up_to timestamptz) returns timestamptz */
 Datum
 zkl_job_skip(PG_FUNCTION_ARGS)
 {
-	ZklStore   *store = zkl_change_begin(fcinfo);
-	ZklRecord  *record = &store->record;
+	Operation  *op = begin(fcinfo);
+	ZklRecord  *record = &op->store.record;
 	TimestampTz up_to = up_to_argument(fcinfo);
-	TimestampTz first_open = DT_NOEND;
-	TimestampTz reopened = DT_NOEND;
-	TimestampTz skipped_to;
-	ZklCalendar calendar;
 
 	do
 	{
-		TimestampTz now = GetCurrentTimestamp();
-		TimestampTz lowest;
+		read_facts(op, read_scheduled(op), ERROR);
+		zkl_change_skip(&op->change, record, up_to);
+	} while (!write_logged(op, zkl_store_write, record->skipped_to == DT_NOBEGIN ? "undid all skips" :
+						   psprintf("skipped the ticks up to %s", timestamptz_to_str(record->skipped_to))));
 
-		zkl_store_read(store);
-		zkl_store_require_schedule(store);
-		(void) zkl_stored_calendar(record, store->name, ERROR, &calendar);
-		lowest = lowest_skip(record, &calendar, zkl_change_refresh(store));
-		if (zkl_status_has_extra(record) && zkl_calendar_closes_at(&calendar, record->extra) > now)
-			first_open = record->extra;
-		else if (record->skipped_to != up_to)
-			first_open = zkl_calendar_next_open(&calendar, zkl_change_position(record), now);
-
-		/* Repeating or undoing a skip does not excuse a later tick's failure. */
-		if (up_to > record->skipped_to || up_to >= record->tick)
-			record->failures = record->owner = 0;
-		if (up_to >= record->extra)
-			record->extra = DT_NOBEGIN;
-		skipped_to = Max(up_to, lowest);
-
-		/* The skip also marks where a changed schedule begins. */
-		if (skipped_to < record->skipped_to && lowest != DT_NOBEGIN && !zkl_calendar_has_tick(&calendar, lowest))
-		{
-			reopened = zkl_calendar_next_open(&calendar, Max(skipped_to, record->last_tick), now);
-			reopened = reopened <= record->skipped_to ? reopened : DT_NOEND;
-		}
-		record->skipped_to = skipped_to;
-	} while (!zkl_change_write(store, skipped_to != DT_NOBEGIN ? psprintf("skipped the ticks up to %s", timestamptz_to_str(skipped_to)) :
-							   "undid all skips"));
-
-	if (first_open <= up_to)
+	if (op->change.given_up != DT_NOBEGIN)
 		ereport(WARNING,
-				(errmsg("job \"%s\" gives up ticks that were still open", zkl_text_for_message(store->name)),
-				 errdetail("The first of them is %s.", timestamptz_to_str(first_open)),
-				 zkl_calendar_has_tick(&calendar, first_open) ?
+				(errmsg("job \"%s\" gives up ticks that were still open", op->job),
+				 errdetail("The first of them is %s.", timestamptz_to_str(op->change.given_up)),
+				 zkl_calendar_has_tick(&op->calendar, op->change.given_up) ?
 				 errhint("To keep them, call zk_job_skip with an earlier time before a later tick runs.") : 0));
-	if (reopened != DT_NOEND)
+	if (op->change.reopened != DT_NOBEGIN)
 		ereport(WARNING,
-				(errmsg("job \"%s\" opens ticks that follow a tick outside its schedule", zkl_text_for_message(store->name)),
-				 errdetail("The first of them is %s. It may repeat the work of an earlier schedule.", timestamptz_to_str(reopened)),
+				(errmsg("job \"%s\" opens ticks that follow a tick outside its schedule", op->job),
+				 errdetail("The first of them is %s. It may repeat the work of an earlier schedule.", timestamptz_to_str(op->change.reopened)),
 				 errhint("To keep them from running, call zk_job_skip with the current time.")));
-	if (skipped_to > up_to)
+	if (record->skipped_to > up_to)
 		ereport(NOTICE,
-				(errmsg("job \"%s\" still skips the ticks up to %s", zkl_text_for_message(store->name), timestamptz_to_str(skipped_to)),
+				(errmsg("job \"%s\" still skips the ticks up to %s", op->job, timestamptz_to_str(record->skipped_to)),
 				 errdetail("That tick was added, or belongs to an earlier schedule or mode.")));
-	return zkl_change_next_tick(fcinfo, record, &calendar);
-}
-
-/* Returns the tick that runs or is open, or DT_NOBEGIN. */
-static TimestampTz
-current_tick(const ZklRecord *record, const ZklCalendar *calendar, TimestampTz now)
-{
-	TimestampTz tick = record->unreported ? record->tick : zkl_status_next_tick(record, calendar, now);
-
-	return record->unreported || tick <= now || tick == record->extra ? tick : DT_NOBEGIN;
-}
-
-/* Adds the tick "now", and returns the first missed tick that this gives up, or DT_NOBEGIN. */
-static TimestampTz
-add_tick(ZklStore *store, const ZklCalendar *calendar, TimestampTz now)
-{
-	ZklRecord  *record = &store->record;
-	TimestampTz latest = Max(record->skipped_to, zkl_status_started(record));
-	TimestampTz missed = zkl_status_has_extra(record) ? record->extra : zkl_calendar_next(calendar, zkl_change_position(record));
-
-	if (now <= latest)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("job \"%s\" has a tick or skip that is not before the current time", zkl_text_for_message(store->name)),
-				 errdetail("It is at %s.", timestamptz_to_str(latest)),
-				 errhint("Compare the clocks of the servers.")));
-	record->skipped_to = record->extra = now;
-	if (missed > now)
-		return DT_NOBEGIN;
-	zkl_change_note(record, psprintf("added a tick, and gave up the missed ticks from %s on", timestamptz_to_str(missed)));
-	return missed;
+	return return_next_tick(fcinfo, record, &op->calendar);
 }
 
 /* zk_job_add_tick(name text) returns timestamptz */
 Datum
 zkl_job_add_tick(PG_FUNCTION_ARGS)
 {
-	ZklStore   *store = zkl_change_begin(fcinfo);
-	ZklRecord  *record = &store->record;
-	TimestampTz added = DT_NOBEGIN;
-	TimestampTz missed = DT_NOBEGIN;
-	ZklCalendar calendar;
+	Operation  *op = begin(fcinfo);
+	ZklChange  *change = &op->change;
 
 	do
 	{
-		TimestampTz current;
+		ZklChangeError error;
 
-		zkl_store_read(store);
-		zkl_store_require_schedule(store);
-		(void) zkl_stored_calendar(record, store->name, ERROR, &calendar);
-
-		/* The last write was executed, and the tick may be done already. */
-		if (added != DT_NOBEGIN && record->skipped_to == added)
-			continue;
-		(void) zkl_change_refresh(store);
-		if (zkl_status_is_off_schedule(record, &calendar))
+		read_facts(op, read_scheduled(op), ERROR);
+		error = zkl_change_add_tick(change, &op->store.record);
+		if (error == ZKL_CHANGE_OFF_SCHEDULE)
 			ereport(ERROR,
 					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-					 errmsg("the last tick of job \"%s\" is not in its schedule", zkl_text_for_message(store->name)),
+					 errmsg("the last tick of job \"%s\" is not in its schedule", op->job),
 					 errhint("Reset the job to a tick of the schedule, or skip it.")));
-		added = GetCurrentTimestamp();
-		current = current_tick(record, &calendar, added);
-		if (current != DT_NOBEGIN)
-			PG_RETURN_TIMESTAMPTZ(current);
-		missed = add_tick(store, &calendar, added);
-	} while (!zkl_change_write(store, psprintf("added the tick %s", timestamptz_to_str(added))));
+		if (error == ZKL_CHANGE_TOO_EARLY)
+			ereport(ERROR,
+					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					 errmsg("job \"%s\" has a tick or skip that is not before the current time", op->job),
+					 errdetail("It is at %s.", timestamptz_to_str(change->latest)),
+					 errhint("Compare the clocks of the servers.")));
+	} while (change->tick == change->added &&
+			 !write_logged(op, zkl_store_write, psprintf("added the tick %s", timestamptz_to_str(change->added))));
 
-	if (missed != DT_NOBEGIN)
+	if (change->given_up != DT_NOBEGIN)
 		ereport(WARNING,
-				(errmsg("job \"%s\" gives up its missed ticks", zkl_text_for_message(store->name)),
-				 errdetail("The first of them is %s.", timestamptz_to_str(missed))));
-	PG_RETURN_TIMESTAMPTZ(added);
+				(errmsg("job \"%s\" gives up its missed ticks", op->job),
+				 errdetail("The first of them is %s.", timestamptz_to_str(change->given_up))));
+	PG_RETURN_TIMESTAMPTZ(change->tick);
 }
 
 /* zk_job_set_retry(name text, retry_delay interval, max_attempts integer) returns void */
 Datum
 zkl_job_set_retry(PG_FUNCTION_ARGS)
 {
-	ZklStore   *store = zkl_change_begin(fcinfo);
-	ZklRecord  *record = &store->record;
-	int64		delay = zkl_change_duration_argument(fcinfo, 1, "retry_delay", "Omit it to retry at the next call.");
+	Operation  *op = begin(fcinfo);
+	int64		delay = duration_argument(fcinfo, 1, "retry_delay", "Omit it to retry at the next call.");
 	int			limit = PG_ARGISNULL(2) ? 0 : PG_GETARG_INT32(2);
 
 	if (!PG_ARGISNULL(2) && limit < 1)
@@ -280,18 +431,12 @@ zkl_job_set_retry(PG_FUNCTION_ARGS)
 				 errhint("Omit it to retry while the tick is open.")));
 	do
 	{
-		zkl_store_read(store);
-		zkl_store_require_schedule(store);
-		if (record->mode == ZKL_JOB_NO_RETRY && (delay > 0 || limit > 0))
+		if (zkl_change_retry(read_scheduled(op), delay, limit) != ZKL_CHANGE_OK)
 			ereport(ERROR,
 					(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-					 errmsg("job \"%s\" has the mode \"no retry\"", zkl_text_for_message(store->name)),
+					 errmsg("job \"%s\" has the mode \"no retry\"", op->job),
 					 errhint("Change the mode with zk_job_schedule first.")));
-		if (limit == 0 && record->max_attempts > 0)
-			zkl_record_clear_retry(record);
-		record->retry_delay = delay;
-		record->max_attempts = limit;
-	} while (!zkl_change_write(store, psprintf("set retry_delay %s, max_attempts %s", zkl_change_describe_duration(delay),
-											   limit > 0 ? psprintf("%d", limit) : "none")));
+	} while (!write_logged(op, zkl_store_write, psprintf("set retry_delay %s, max_attempts %s", describe_duration(delay),
+														 limit > 0 ? psprintf("%d", limit) : "none")));
 	PG_RETURN_VOID();
 }

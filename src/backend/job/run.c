@@ -96,8 +96,8 @@ try_lock(ZklAttempt *attempt)
 {
 	ZklHold    *hold;
 
-	attempt->token = zkl_acquire_for_job(attempt->store.name, OidIsValid(attempt->target));
-	if (attempt->token == 0)
+	attempt->call.token = zkl_acquire_for_job(attempt->store.name, OidIsValid(attempt->target));
+	if (attempt->call.token == 0)
 	{
 		zkl_attempt_found_busy(attempt);
 		return false;
@@ -125,8 +125,8 @@ complete_round(Run *run)
 
 	/* A fixed horizon lets a job that is slower than its period return. */
 	if (run->done == DT_NOBEGIN)
-		run->attempt.horizon = run->attempt.planned_at;
-	run->done = run->attempt.plan.tick;
+		run->attempt.call.horizon = run->attempt.call.now;
+	run->done = run->attempt.call.plan.tick;
 	run->conflicts = 0;
 }
 
@@ -140,7 +140,7 @@ take_tick_at_target(Run *run)
 	const ZklAttempt *attempt = &run->attempt;
 	MemoryContext context = CurrentMemoryContext;
 	ResourceOwner owner = CurrentResourceOwner;
-	TimestampTz tick = attempt->plan.tick;
+	TimestampTz tick = attempt->call.plan.tick;
 	bool		exit_on_error = ExitOnAnyError;
 	volatile bool taken = false;
 
@@ -149,7 +149,7 @@ take_tick_at_target(Run *run)
 	ExitOnAnyError = false;
 	PG_TRY();
 	{
-		taken = zkl_target_present(attempt->target, attempt->name, attempt->token, &tick);
+		taken = zkl_target_present(attempt->target, attempt->name, attempt->call.token, &tick);
 		if (!taken)
 			run->refused = tick;
 		ReleaseCurrentSubTransaction();
@@ -188,7 +188,7 @@ run_with_target(Run *run)
 	ZklAttempt *attempt = &run->attempt;
 	bool		other_connections;
 
-	if (attempt->plan.tick == run->refused)
+	if (attempt->call.plan.tick == run->refused)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("the target of job \"%s\" refuses tick %s, but does not show it as done", attempt->name,
@@ -216,14 +216,14 @@ run_with_target(Run *run)
 		SPI_rollback();
 		return true;
 	}
-	if (attempt->plan.tick <= run->done)
+	if (attempt->call.plan.tick <= run->done)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("the target of job \"%s\" has lost tick %s, which this call committed", attempt->name,
 						timestamptz_to_str(run->done)),
 				 errhint("Check whether the ticks of the job were reset during this call, or the target failed over.")));
-	zkl_present_confirm_at_commit(attempt->target, attempt->name, attempt->token, attempt->plan.tick);
-	zkl_command_execute(&run->command, attempt->plan.tick, run->session);
+	zkl_present_confirm_at_commit(attempt->target, attempt->name, attempt->call.token, attempt->call.plan.tick);
+	zkl_command_execute(&run->command, attempt->call.plan.tick, run->session);
 	zkl_target_refuse_other_writes(attempt->target, attempt->name);
 	keep_lock(attempt);
 	SPI_commit();
@@ -245,11 +245,11 @@ run_without_target(Run *run)
 
 	/* The first snapshot of the command must be newer than the lock. */
 	SPI_commit();
-	zkl_command_execute(&run->command, attempt->plan.tick, run->session);
+	zkl_command_execute(&run->command, attempt->call.plan.tick, run->session);
 	SPI_commit();
 	zkl_tick_complete(attempt->claim);
 	complete_round(run);
-	return zkl_calendar_next(&attempt->calendar, run->done) <= attempt->horizon;
+	return zkl_calendar_next(&attempt->call.calendar, run->done) <= attempt->call.horizon;
 }
 
 /* Each round has its own SPI connection, which frees the memory of the round. */
@@ -302,16 +302,16 @@ read_schedule(FunctionCallInfo fcinfo, ZklAttempt *attempt)
 	zkl_require_argument(fcinfo, ARG_RETRY, "retry");
 	time_zone = text_to_cstring(PG_GETARG_TEXT_PP(ARG_TIME_ZONE));
 	zkl_refuse_cron_expression(fcinfo, ARG_EVERY);
-	attempt->calendar = zkl_schedule_calendar(PG_GETARG_INTERVAL_P(ARG_EVERY), PG_GETARG_TIMESTAMP(ARG_FIRST_AT), time_zone,
-											  PG_ARGISNULL(ARG_MAX_DELAY) ? NULL : PG_GETARG_INTERVAL_P(ARG_MAX_DELAY));
-	zkl_refuse_moving_start(fcinfo, ARG_FIRST_AT, &attempt->calendar);
-	zkl_warn_about_offset(fcinfo, ARG_FIRST_AT, &attempt->calendar, time_zone);
+	attempt->call.calendar = zkl_schedule_calendar(PG_GETARG_INTERVAL_P(ARG_EVERY), PG_GETARG_TIMESTAMP(ARG_FIRST_AT), time_zone,
+												   PG_ARGISNULL(ARG_MAX_DELAY) ? NULL : PG_GETARG_INTERVAL_P(ARG_MAX_DELAY));
+	zkl_refuse_moving_start(fcinfo, ARG_FIRST_AT, &attempt->call.calendar);
+	zkl_warn_about_offset(fcinfo, ARG_FIRST_AT, &attempt->call.calendar, time_zone);
 	if (!PG_ARGISNULL(ARG_TARGET) && !PG_GETARG_BOOL(ARG_RETRY))
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("retry cannot be false for a job with a target"),
 				 errdetail("A failed run leaves no record in the target, so its tick is tried again.")));
-	attempt->mode = !PG_ARGISNULL(ARG_TARGET) ? ZKL_JOB_TARGET : PG_GETARG_BOOL(ARG_RETRY) ? ZKL_JOB_RETRY : ZKL_JOB_NO_RETRY;
+	attempt->call.mode = !PG_ARGISNULL(ARG_TARGET) ? ZKL_JOB_TARGET : PG_GETARG_BOOL(ARG_RETRY) ? ZKL_JOB_RETRY : ZKL_JOB_NO_RETRY;
 }
 
 static void
@@ -319,14 +319,15 @@ check_call(FunctionCallInfo fcinfo, void *arg)
 {
 	Run		   *run = arg;
 	ZklAttempt *attempt = &run->attempt;
-	int			target_argno = attempt->uses_stored ? ARG_DUE_TARGET : ARG_TARGET;
+	int			target_argno = attempt->call.uses_stored ? ARG_DUE_TARGET : ARG_TARGET;
 
 	zkl_require_argument(fcinfo, ARG_COMMAND, "command");
-	if (!attempt->uses_stored)
+	if (!attempt->call.uses_stored)
 		read_schedule(fcinfo, attempt);
 	if (!PG_ARGISNULL(target_argno))
 	{
 		attempt->target = PG_GETARG_OID(target_argno);
+		attempt->call.has_target = true;
 		zkl_target_check(attempt->target);
 	}
 	run->command = zkl_command_parse(attempt->name, text_to_cstring(PG_GETARG_TEXT_PP(ARG_COMMAND)),
@@ -345,7 +346,7 @@ run_ticks(Run *run, FunctionCallInfo fcinfo)
 	zkl_early_error_check(attempt, check_call, fcinfo, run);
 	run->session = zkl_session_create();
 	if (RecoveryInProgress())
-		attempt->outcome = "standby";
+		attempt->call.outcome = "standby";
 	else
 	{
 		while (run_round(run))
@@ -353,7 +354,7 @@ run_ticks(Run *run, FunctionCallInfo fcinfo)
 	}
 	zkl_attempt_log_outcome(attempt);
 
-	zkl_row_put_text(&row, run->done != DT_NOBEGIN ? "done" : attempt->outcome);
+	zkl_row_put_text(&row, run->done != DT_NOBEGIN ? "done" : attempt->call.outcome);
 	if (run->done != DT_NOBEGIN)
 		zkl_row_put(&row, TimestampTzGetDatum(run->done));
 	else
@@ -377,6 +378,6 @@ zkl_job_run_due(PG_FUNCTION_ARGS)
 {
 	Run		   *run = new_run(fcinfo, "zk_job_run_due");
 
-	run->attempt.uses_stored = true;
+	run->attempt.call.uses_stored = true;
 	return run_ticks(run, fcinfo);
 }

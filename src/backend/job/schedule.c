@@ -70,24 +70,33 @@ zkl_zone_offset_at(int64_t instant, void *zone, int64_t *until)
 	return offset * USECS_PER_SEC;
 }
 
-/* In microseconds, with days of 24 hours and months of 30 days. */
-static int64
-delay_length(const Interval *delay)
+int64
+zkl_schedule_duration(const Interval *interval, const char *name, const char *hint)
 {
-	int64		length = zkl_interval_length(delay);
+	int64		length = zkl_interval_length(interval);
 
 	if (length <= 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("max_delay must be positive"),
-				 errhint("Omit it to run only the latest tick.")));
-	return length;
+				 errmsg("%s must be positive", name),
+				 errhint("%s", hint)));
+	return Min(length, ZKL_DURATION_MAX);
+}
+
+int64
+zkl_schedule_first_at(int64 first_at)
+{
+	if (first_at < ZKL_CALENDAR_BEGIN || first_at >= ZKL_CALENDAR_END)
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("first_at must be within the years 1 to 9999")));
+	return first_at;
 }
 
 ZklCalendar
 zkl_schedule_calendar(const Interval *every, Timestamp first_at, const char *time_zone, const Interval *max_delay)
 {
-	ZklCalendar calendar = {.first_at = first_at, .offset_at = zkl_zone_offset_at};
+	ZklCalendar calendar = {.offset_at = zkl_zone_offset_at};
 
 	calendar.pattern.every.months = every->month;
 	calendar.pattern.every.days = every->day;
@@ -98,12 +107,9 @@ zkl_schedule_calendar(const Interval *every, Timestamp first_at, const char *tim
 				 errmsg("invalid period for a job"),
 				 errdetail("The argument \"every\" must be a positive number of months, a positive number of days, or a time of at least one second, and not a mixture."),
 				 errhint("Months and days follow the wall clock. Write '36 hours' for an elapsed time of more than a day.")));
-	if (first_at < ZKL_CALENDAR_BEGIN || first_at >= ZKL_CALENDAR_END)
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("first_at must be within the years 1 to 9999")));
+	calendar.first_at = zkl_schedule_first_at(first_at);
 	calendar.zone = zkl_zone_find(time_zone);
 	if (max_delay != NULL)
-		calendar.max_delay = delay_length(max_delay);
+		calendar.max_delay = zkl_schedule_duration(max_delay, "max_delay", "Omit it to run only the latest tick.");
 	return calendar;
 }

@@ -27,6 +27,12 @@ extern pg_tz *zkl_zone_find(const char *name);
 /* The function "offset_at" of a ZklCalendar whose zone is a pg_tz. */
 extern int64_t zkl_zone_offset_at(int64_t instant, void *zone, int64_t *until);
 
+/* Returns microseconds, with days of 24 hours and months of 30 days. Raises 22023 unless that is positive. */
+extern int64 zkl_schedule_duration(const Interval *interval, const char *name, const char *hint);
+
+/* Returns its argument, or raises 22023 if the calendar does not cover it. */
+extern int64 zkl_schedule_first_at(int64 first_at);
+
 /* Returns the calendar, or raises 22023. "max_delay" may be NULL. */
 extern ZklCalendar zkl_schedule_calendar(const Interval *every, Timestamp first_at, const char *time_zone,
 										 const Interval *max_delay);

@@ -88,6 +88,18 @@ typedef struct ZklPlan
 	int64_t		skipped;		/* ticks between the recorded one and this one */
 } ZklPlan;
 
+static inline int64_t
+zkl_later(int64_t a, int64_t b)
+{
+	return a > b ? a : b;
+}
+
+static inline int64_t
+zkl_earlier(int64_t a, int64_t b)
+{
+	return a < b ? a : b;
+}
+
 extern bool zkl_period_is_valid(ZklPeriod period);
 
 /*

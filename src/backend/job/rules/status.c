@@ -10,6 +10,7 @@
 #include "backend/job/rules/status.h"
 
 #include <inttypes.h>
+#include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -20,10 +21,16 @@
 /* An attempt that has timed out releases its lock well within this time. */
 #define TIMEOUT_GRACE	(5 * ZKL_CALENDAR_SECOND)
 
-static int64_t
-later(int64_t a, int64_t b)
+const char *
+zkl_status_format(const char *format, ...)
 {
-	return a > b ? a : b;
+	static char text[2 * ZKL_ERROR_SIZE];
+	va_list		arguments;
+
+	va_start(arguments, format);
+	vsnprintf(text, sizeof(text), format, arguments);
+	va_end(arguments);
+	return text;
 }
 
 /* Cuts the text between two characters. */
@@ -158,7 +165,7 @@ zkl_status_is_delayed(const ZklRecord *record, int64_t tick, int64_t now)
 
 	if (record->retry_delay == 0 || record->failures == 0 || record->tick != tick || record->started_at == ZKL_CALENDAR_NONE)
 		return false;
-	failed_at = later(record->started_at + record->duration, record->found_dead_at);
+	failed_at = zkl_later(record->started_at + record->duration, record->found_dead_at);
 	return now - failed_at < record->retry_delay && !zkl_status_is_future(failed_at, now);
 }
 
@@ -166,14 +173,12 @@ bool
 zkl_status_enforce_limit(ZklRecord *record)
 {
 	int64_t		failures = failures_of_tick(record);
-	char		text[ZKL_ERROR_SIZE + 64];
 
 	if (record->max_attempts == 0 || failures < record->max_attempts || record->unreported ||
-		(record->tick <= later(record->last_tick, zkl_status_floor(record)) && record->tick != record->extra))
+		(record->tick <= zkl_later(record->last_tick, zkl_status_excluded(record)) && record->tick != record->extra))
 		return false;
-	snprintf(text, sizeof(text), "the tick is skipped after %" PRId64 " failed attempt%s; %s", failures, failures == 1 ? "" : "s",
-			 record->error);
-	zkl_status_note(record, text, record->error_at);
+	zkl_status_note(record, zkl_status_format("the tick is skipped after %" PRId64 " failed attempt%s; %s", failures,
+											  failures == 1 ? "" : "s", record->error), record->error_at);
 	record->skipped_to = record->tick;
 	record->extra = ZKL_CALENDAR_NONE;
 	record->tried = 0;
@@ -195,7 +200,7 @@ zkl_status_settle_extra(ZklRecord *record)
 	if (record->extra == ZKL_CALENDAR_NONE || zkl_status_has_extra(record))
 		return;
 	if (record->extra == record->skipped_to && record->last_tick != record->extra && !later_tick_failed)
-		zkl_status_note(record, "a later tick has passed the added tick, which was not done", later(record->started_at, record->extra));
+		zkl_status_note(record, "a later tick has passed the added tick, which was not done", zkl_later(record->started_at, record->extra));
 	record->extra = ZKL_CALENDAR_NONE;
 }
 
@@ -218,7 +223,7 @@ zkl_status_note_recurring(ZklRecord *record, const char *text, int64_t now)
 bool
 zkl_status_target_lacks(const ZklRecord *record, int64_t last_tick)
 {
-	return record->mode == ZKL_JOB_TARGET && record->last_tick > later(last_tick, zkl_status_floor(record));
+	return record->mode == ZKL_JOB_TARGET && record->last_tick > zkl_later(last_tick, zkl_status_excluded(record));
 }
 
 void
@@ -243,13 +248,13 @@ zkl_status_correct(ZklRecord *record, int64_t last_tick, uint32_t caller, int64_
 int64_t
 zkl_status_started(const ZklRecord *record)
 {
-	return later(record->last_tick, record->tick);
+	return zkl_later(record->last_tick, record->tick);
 }
 
 int64_t
-zkl_status_floor(const ZklRecord *record)
+zkl_status_excluded(const ZklRecord *record)
 {
-	return record->first_at == ZKL_CALENDAR_NONE ? record->skipped_to : later(record->skipped_to, record->first_at - 1);
+	return record->first_at == ZKL_CALENDAR_NONE ? record->skipped_to : zkl_later(record->skipped_to, record->first_at - 1);
 }
 
 bool
@@ -261,7 +266,7 @@ zkl_status_is_future(int64_t instant, int64_t now)
 int64_t
 zkl_status_position(const ZklRecord *record)
 {
-	return later(record->last_tick, record->skipped_to);
+	return zkl_later(record->last_tick, record->skipped_to);
 }
 
 int64_t

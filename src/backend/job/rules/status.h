@@ -16,6 +16,12 @@
 
 #include "backend/job/rules/record.h"
 
+/* The exporter's queries look for this text. */
+#define ZKL_LACK_TEXT	"the target lacks the finished tick %s"
+
+/* Returns the text of an instant, which lasts until the next call. */
+typedef const char *(*ZklShowInstant) (int64_t instant);
+
 typedef enum ZklEnding
 {
 	ZKL_ENDING_DONE,
@@ -60,6 +66,9 @@ extern bool zkl_status_has_extra(const ZklRecord *record);
 /* Forgets an added tick that is done or skipped. One that a later tick has passed leaves a text. */
 extern void zkl_status_settle_extra(ZklRecord *record);
 
+/* Formats a text for the next functions. It lasts until the next call. */
+extern const char *zkl_status_format(const char *format, ...) __attribute__((format(printf, 1, 2)));
+
 /* Replaces the error with a text that belongs to no attempt. */
 extern void zkl_status_note(ZklRecord *record, const char *text, int64_t now);
 
@@ -82,7 +91,7 @@ extern void zkl_status_correct(ZklRecord *record, int64_t last_tick, uint32_t ca
 extern int64_t zkl_status_started(const ZklRecord *record);
 
 /* Returns the instant up to which first_at or a skip excludes all ticks, or ZKL_CALENDAR_NONE. */
-extern int64_t zkl_status_floor(const ZklRecord *record);
+extern int64_t zkl_status_excluded(const ZklRecord *record);
 
 /* Is the instant further ahead than the clocks of two servers may differ? */
 extern bool zkl_status_is_future(int64_t instant, int64_t now);

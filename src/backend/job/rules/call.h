@@ -1,0 +1,101 @@
+/*-------------------------------------------------------------------------
+ *
+ * call.h
+ *	  What a caller does: which tick it runs, and whether it has its turn.
+ *
+ * The caller reads the job record first and the progress second. A conditional write of the record
+ * therefore never stores progress that is older than the record's latest attempt.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_CALL_H
+#define ZKL_CALL_H
+
+#include "backend/job/rules/status.h"
+
+/* How the job record and the progress relate when they are read. */
+typedef enum ZklReading
+{
+	ZKL_READING_STALE,			/* both can be slightly old */
+	ZKL_READING_CURRENT,		/* the progress is not older than the record */
+	ZKL_READING_SAME_SNAPSHOT	/* a target's progress can be older */
+} ZklReading;
+
+/* The caller raises these after it has written the record, so that zk_jobs shows the cause. */
+typedef enum ZklCallError
+{
+	ZKL_CALL_OK,
+	ZKL_CALL_OFF_SCHEDULE,		/* the last tick is not in the schedule */
+	ZKL_CALL_FOREIGN_TICK		/* the stored schedule lacks the plan's tick */
+} ZklCallError;
+
+typedef struct ZklCall
+{
+	/* The request. */
+	bool		uses_stored;	/* take the calendar and the mode from the job
+								 * record */
+	ZklCalendar calendar;
+	ZklJobMode	mode;
+	bool		has_target;
+	int64_t		horizon;		/* no later tick is chosen */
+	char		caller[ZKL_CALLER_SIZE];
+	int64_t		token;			/* of the lock; 0 = not acquired */
+	ZklShowInstant show;
+
+	/* What the caller has read. */
+	ZklCalendar stored;			/* if the job has a schedule */
+	ZklReading	reading;
+	ZklProgress progress;
+	int64_t		now;
+
+	/* The verdict. */
+	ZklPlan		plan;
+	const char *outcome;		/* if no attempt starts */
+	ZklCallError error;
+	bool		started;		/* and has not ended */
+	int64_t		lacked;			/* a finished tick that the target lacks */
+	int64_t		limited;		/* a tick that max_attempts has skipped */
+} ZklCall;
+
+/* The ticks that a plan leaves behind besides plan.skipped, or ZKL_CALENDAR_NONE. */
+typedef struct ZklGap
+{
+	int64_t		unfinished;
+	int64_t		added;
+} ZklGap;
+
+extern void zkl_call_init(ZklCall *call, ZklShowInstant show);
+
+/* Takes over the stored schedule. Returns false if the call contradicts the job's mode. */
+extern bool zkl_call_join(ZklCall *call, const ZklRecord *record);
+
+/* The target of a paused job may be down for maintenance, so its progress is not read. */
+static inline bool
+zkl_call_needs_progress(const ZklCall *call, const ZklRecord *record)
+{
+	return !record->paused || !call->has_target;
+}
+
+/* For a call that has its calendar: does the progress show that it need not read the job record? */
+extern bool zkl_call_is_idle(ZklCall *call, const ZklRecord *record);
+
+/* Returns true if the caller is to try the lock. */
+extern bool zkl_call_before_lock(ZklCall *call, ZklRecord *record);
+
+/* The lock was taken. Lets the holder know that this caller waits. */
+extern void zkl_call_found_busy(ZklCall *call, ZklRecord *record);
+
+/*
+ * Starts an attempt if the caller may make one. The lock must be certain after the reads, so that no
+ * later holder has written what was read. Returns false if the caller must decide again after its write.
+ */
+extern bool zkl_call_under_lock(ZklCall *call, ZklRecord *record);
+
+/* Returns the latest tick that is due, when the plan is too late for it. */
+extern int64_t zkl_call_missed_tick(const ZklCall *call);
+
+extern ZklGap zkl_call_gap(const ZklCall *call);
+
+#endif							/* ZKL_CALL_H */

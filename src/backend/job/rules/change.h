@@ -1,0 +1,80 @@
+/*-------------------------------------------------------------------------
+ *
+ * change.h
+ *	  What an operator's change does to a job, whether it is allowed, and what it gives up.
+ *
+ * Each change is one conditional write of the job record. An attempt starts with such a write too,
+ * so one of the two sees the other.
+ *
+ * A write can be executed although it seems to conflict. The next pass then finds nothing left to
+ * change, so all passes of a call share one ZklChange, whose warnings outlast the pass that set them.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_CHANGE_H
+#define ZKL_CHANGE_H
+
+#include "backend/job/rules/status.h"
+
+typedef enum ZklChangeError
+{
+	ZKL_CHANGE_OK,
+	ZKL_CHANGE_NEEDS_FIRST_AT,
+	ZKL_CHANGE_REPEATS,			/* "tick" could start again */
+	ZKL_CHANGE_OFF_SCHEDULE,
+	ZKL_CHANGE_TOO_EARLY,		/* "latest" is not in the past */
+	ZKL_CHANGE_NO_RETRY
+} ZklChangeError;
+
+typedef struct ZklChange
+{
+	const char *user;
+	ZklShowInstant show;
+
+	/* What the operator has read, in this order. */
+	bool		exists;			/* the job record */
+	const ZklCalendar *calendar;	/* of that record; NULL without one */
+	bool		attempt_runs;	/* its unreported attempt holds the lock */
+	bool		lock_is_taken;	/* by any client; needed only without a record */
+	int64_t		last;			/* of the tick record */
+	int64_t		claimed;		/* its latest tick, also an unfinished one */
+	int64_t		now;
+
+	/* The verdict. An instant that does not apply is ZKL_CALENDAR_NONE. */
+	int64_t		tick;			/* the subject of an error, or the result */
+	int64_t		latest;			/* with an error: the latest tick or skip */
+	int64_t		given_up;		/* the first due tick that is given up */
+	int64_t		running;		/* a tick whose attempt becomes its last one */
+	int64_t		added;			/* an added tick that is made or removed */
+	int64_t		reopened;		/* may repeat the work of another schedule */
+} ZklChange;
+
+/* The request of zk_job_schedule. */
+typedef struct ZklDefinition
+{
+	const ZklRecord *old;		/* as read */
+	ZklCalendar calendar;		/* the new one */
+	bool		has_first_at;
+	int64_t		transaction_start;
+} ZklDefinition;
+
+extern void zkl_change_init(ZklChange *change, const char *user, ZklShowInstant show);
+
+/* "record" is the old one with the new settings, of which at least one differs. */
+extern ZklChangeError zkl_change_schedule(ZklChange *change, ZklRecord *record, const ZklDefinition *definition);
+
+/* Only sets the verdict. The caller removes the record. */
+extern void zkl_change_unschedule(ZklChange *change, ZklRecord *record);
+
+/* The others need a record with a schedule. ZKL_CALENDAR_NONE undoes every skip. */
+extern void zkl_change_skip(ZklChange *change, ZklRecord *record, int64_t up_to);
+
+/* Sets change->tick. Unless that is change->added, it is open or running, and nothing is to be written. */
+extern ZklChangeError zkl_change_add_tick(ZklChange *change, ZklRecord *record);
+
+extern void zkl_change_pause(ZklRecord *record, bool paused);
+extern ZklChangeError zkl_change_retry(ZklRecord *record, int64_t delay, int64_t max_attempts);
+
+#endif							/* ZKL_CHANGE_H */
