@@ -14,6 +14,9 @@
  * So A's answer proves the deadline "B's stamp + T". The worker of the model sends only the heartbeats
  * of one chain after another, because further heartbeats could only add touches.
  *
+ * D is also sent at least half a tick and one heartbeat period after B's answer. That lets a leader that
+ * does not pause send its pings up to one period late. It does not cover a late ping and a pause together.
+ *
  * A handshake touches the session too, and negotiates T again. A new leader knows only the T with which
  * the session was created, so the worker uses the smallest T that the session ever had.
  *
@@ -21,8 +24,8 @@
  *	lease_ends_first	The worker's deadline is never later than the earliest expiry of the session.
  *
  * Stands for:
- *	src/zookeeper/lease.c	zkl_lease_start(), zkl_lease_sent(), zkl_lease_acked(), zkl_lease_reconnected()
- *	src/zookeeper/session.c	resume_session()
+ *	src/zookeeper/lease.c	zkl_lease_start(), zkl_lease_connected(), zkl_lease_acked(), answered_before()
+ *	src/zookeeper/session.c	zk_session_attach(), resume_session(), zk_heartbeat_if_due()
  *
  * Bounds: one session, and a T of one tick or of one and a half. Each link keeps its order. Delays,
  * pauses, heartbeats, reconnects and leader changes have no limit.
@@ -39,9 +42,14 @@ hidden byte lease_ends_first;
 #ifndef MAY_RECONNECT
 #define MAY_RECONNECT	1
 #endif
+#ifndef MAY_PAUSE
+#define MAY_PAUSE		1		/* the leader */
+#endif
 
 /* Durations, in units of a quarter tick. All timers count down and stop at 0, so time has no end. */
 #define HALF_TICK	2
+#define PERIOD		1
+#define LATE		(WITH_LATE_PINGS * PERIOD)	/* by how much a running leader's ping can be late */
 #define SHORT_T		4
 #define LONG_T		6
 
@@ -63,14 +71,14 @@ byte	connection_t;			/* T of this connection, which the follower reports in a to
 byte	old_touch_t;			/* an earlier follower can still report a touch with this T */
 bool	heard;					/* the follower has heard the session since the last ping */
 bool	deposed;				/* the follower's leader has been replaced, and does not know it */
-byte	ping_in;				/* time until the next ping is due */
+byte	ping_in;				/* time until the next ping is due, plus LATE */
 byte	expiry_in;				/* time until the real leader can expire the session */
 
 /* the worker */
 mtype = {SEND_B, SEND_C, SEND_D, SEND_A, AWAIT_A};
 mtype	step = SEND_B;
 byte	unanswered;				/* heartbeats on this connection */
-byte	wait;					/* time until C may be sent */
+byte	wait;					/* time until D may be sent; C may be sent PERIOD earlier */
 byte	lease_t;				/* ZklLease.timeout */
 byte	b_left;					/* time until B's stamp + T */
 byte	handshake_left;			/* time until the handshake's stamp + T */
@@ -83,14 +91,14 @@ inline send_heartbeat(next_step)
 	step = next_step
 }
 
-/* zkl_lease_acked(). Without a whole chain, an answer proves the touch of the handshake. */
+/* zkl_lease_acked(), answered_before(). Without a whole chain, an answer proves the touch of the handshake. */
 inline answer_arrives()
 {
 	unanswered--;
 	lease_left = max(lease_left, handshake_left);
 	if
 	:: step == SEND_C && !NO_ANSWER_OF_B ->
-		wait = HALF_TICK - NO_FULL_HALF_TICK;
+		wait = HALF_TICK + PERIOD - NO_FULL_HALF_TICK;
 		b_left = (NO_SEND_STAMP -> lease_t : b_left)
 	:: else
 	fi
@@ -109,13 +117,13 @@ inline leader_reads()
 	fi
 }
 
-inline ping_if_due()
+inline send_ping()
 {
 	if
-	:: ping_in == 0 && !ping_is_last -> from_leader!PING; ping_is_last = true; ping_in = HALF_TICK
-	:: ping_in == 0 && ping_is_last -> ping_in = HALF_TICK
+	:: !ping_is_last -> from_leader!PING; ping_is_last = true
 	:: else
-	fi
+	fi;
+	ping_in = HALF_TICK + LATE
 }
 
 /* The old connection ends, and its messages are lost. Its follower can still report the session. */
@@ -144,7 +152,7 @@ inline grant_timeout()
 	fi
 }
 
-/* resume_session(), zkl_lease_reconnected() */
+/* resume_session(), zkl_lease_connected() */
 inline handshake_answered()
 {
 	lease_t = (NO_SMALLEST_TIMEOUT -> connection_t : min(lease_t, connection_t));
@@ -161,13 +169,13 @@ active proctype world()
 	do
 	:: invariant(lease_ends_first, lease_left <= expiry_in)
 
-	/* The worker sends the chain: zkl_lease_sent() */
+	/* The worker sends the chain: zk_heartbeat_if_due() */
 	:: d_step { step == SEND_B && !unanswered ->
 		b_left = lease_t;
-		wait = (NO_ANSWER_OF_B -> HALF_TICK : 0);
+		wait = (NO_ANSWER_OF_B -> HALF_TICK + PERIOD : 0);
 		send_heartbeat(SEND_C) }
-	:: d_step { step == SEND_C && (!unanswered || NO_ANSWER_OF_B) && wait == 0 -> send_heartbeat(SEND_D) }
-	:: d_step { step == SEND_D && (!unanswered || NO_ANSWER_OF_C) -> send_heartbeat(SEND_A) }
+	:: d_step { step == SEND_C && (!unanswered || NO_ANSWER_OF_B) && wait <= PERIOD -> send_heartbeat(SEND_D) }
+	:: d_step { step == SEND_D && (!unanswered || NO_ANSWER_OF_C) && (wait == 0 || NO_PERIOD) -> send_heartbeat(SEND_A) }
 	:: d_step { step == SEND_A && (!unanswered || NO_ANSWER_OF_D) -> send_heartbeat(AWAIT_A) }
 	:: d_step { step == AWAIT_A && (!unanswered || NO_ANSWER_OF_A) ->
 		lease_left = max(lease_left, b_left);
@@ -194,23 +202,23 @@ active proctype world()
 		fi }
 
 	/* The leader runs. After a pause, it can commit all that has arrived before it sends the overdue ping. */
-	:: d_step { ping_if_due() }
-	:: atomic { nempty(to_leader) ->
+	:: d_step { ping_in <= LATE -> send_ping() }
+	:: atomic { nempty(to_leader) && (ping_in > 0 || MAY_PAUSE) ->
 		leader_reads();
 		do
 		:: nempty(to_leader) -> leader_reads()
 		:: break
 		od;
 		if
-		:: WITH_LATE_PINGS
-		:: else -> ping_if_due()
+		:: ping_in == 0 && !WITH_STARVED_PINGS -> send_ping()
+		:: else
 		fi }
 	:: d_step { old_touch_t -> expiry_in = old_touch_t }
 
 	/* A new leader is elected, and gives the session its first timeout. */
 	:: d_step { deposed = true; expiry_in = created_t }
 
-	/* The worker reconnects. A restarted worker does the same, and takes T from shared memory. */
+	/* The worker reconnects. So does a restarted one, after zk_session_attach() has restored T. */
 	:: atomic { MAY_RECONNECT ->
 		disconnect();
 		grant_timeout();
@@ -220,8 +228,8 @@ active proctype world()
 		:: WITH_LOST_HANDSHAKE
 		fi }
 
-	/* Time passes. If a ping is due, the leader is paused. */
-	:: d_step {
+	/* Time passes. If a ping is overdue, the leader is paused. */
+	:: d_step { ping_in > 0 || MAY_PAUSE ->
 		count_down(ping_in); count_down(expiry_in);
 		count_down(wait); count_down(b_left); count_down(handshake_left); count_down(lease_left) }
 	od
