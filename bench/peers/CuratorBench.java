@@ -145,6 +145,7 @@ public class CuratorBench
 		}
 	}
 
+	// Prints "mark" when the measurement begins and when it ends.
 	private static long[] cycles(CuratorFramework client, String[] args, double seconds) throws Exception
 	{
 		long[][] took = new long[Integer.parseInt(args[2])][];
@@ -167,6 +168,11 @@ public class CuratorBench
 				}
 			});
 			threads[t].start();
+		}
+		for (long mark : new long[] {from, to})
+		{
+			Thread.sleep(Math.max(0, (mark - System.nanoTime()) / 1000000));
+			System.out.println("mark");
 		}
 		for (Thread thread : threads)
 			thread.join();

@@ -123,6 +123,7 @@ func handovers(client *clientv3.Client, kind string, wait time.Duration, seconds
 	})
 }
 
+// Prints "mark" when the measurement begins and when it ends.
 func cycles(client *clientv3.Client, kind string, one bool, seconds float64) []float64 {
 	took := make([][]float64, int(number(os.Args[4])))
 	warmUp := number(os.Args[6])
@@ -157,6 +158,10 @@ func cycles(client *clientv3.Client, kind string, one bool, seconds float64) []f
 				start = end
 			}
 		}(i)
+	}
+	for _, mark := range []time.Time{from, to} {
+		time.Sleep(time.Until(mark))
+		fmt.Println("mark")
 	}
 	all.Wait()
 

@@ -14,7 +14,7 @@ use Time::HiRes qw(time sleep);
 use BenchRuns;
 use BenchServer;
 
-our @EXPORT = qw(spent with_costs disk_latency);
+our @EXPORT = qw(spent spent_by_coordinator with_costs disk_latency);
 
 my $work = $ENV{ZKLOCK_WORK};
 
@@ -36,6 +36,13 @@ sub spent
 		$sum{sleeps} += (BenchServer::slurp("$task/status") =~ /^voluntary_ctxt_switches:\s+(\d+)/m)[0] // 0;
 	}
 	return \%sum;
+}
+
+# What all nodes of a coordinator have spent so far.
+sub spent_by_coordinator
+{
+	my ($coordinator) = @_;
+	return spent(map { glob '/proc/' . $coordinator->pid($_) . '/task/*' } $coordinator->all);
 }
 
 # busy and total time of all processors
@@ -66,7 +73,7 @@ sub account
 		worker => spent($main->(@workers)),
 		library => spent(grep { !m{/(\d+)/task/\1$} } $threads->(@workers)),
 		backends => spent($main->(@$backends)),
-		coordinator => spent($threads->(map { $coordinator->pid($_) } $coordinator->all)),
+		coordinator => spent_by_coordinator($coordinator),
 		pgbench => spent($threads->(map { $_->{pid} } @$pgbenches)),
 		requests => sum(map { $_->query('SELECT requests FROM zk_session') } @$servers),
 		busy => $busy,

@@ -123,19 +123,33 @@ sub peer
 		open STDERR, '>', "$work/tmp/peer.log";
 		exec @command or POSIX::_exit(127);
 	}
-	my $line = do { local $/; <$out> } // '';
+	my @output = read_peer($coordinator, $out);
 	close $out;
 	die "@command failed:\n" . BenchServer::slurp("$work/tmp/peer.log") if $? != 0;
-	return peer_result($line);
+	return peer_result(@output);
+}
+
+# Read up to a peer's result. Returns that line, and the share of a processor that the coordinator
+# used between the peer's two lines "mark", if it prints them.
+sub read_peer
+{
+	my ($coordinator, $from_peer) = @_;
+	my ($line, @times, @cpu);
+	while (($line = <$from_peer> // '') eq "mark\n")
+	{
+		push @times, time;
+		push @cpu, spent_by_coordinator($coordinator)->{cpu};
+	}
+	return ($line, @cpu == 2 ? ($cpu[1] - $cpu[0]) / ($times[1] - $times[0]) : undef);
 }
 
 sub peer_result
 {
-	my ($line) = @_;
+	my ($line, $coordinator_load) = @_;
 	my @f = $line =~ /^([\d.]+) ([\d.]+) ([\d.]+)$/m or die "unexpected output of a peer: $line";
 	# on a busy machine a second may be over before a cycle is
 	return { rate => 0 } unless $f[0] > 0;
-	return { rate => $f[0], median => $f[1], p99 => $f[2] };
+	return { rate => $f[0], median => $f[1], p99 => $f[2], defined $coordinator_load ? (cpu_coordinator => 1e6 * $coordinator_load / $f[0]) : () };
 }
 
 # Curator, the bare C client; and Go's Mutex or etcd's lock service. $which: own (a lock for
@@ -153,7 +167,7 @@ sub curator
 	open2($jvm->[0], $jvm->[1], 'java', '-Xmx512m', @tls, '-cp', "$ENV{ZKLOCK_BENCH_CLASSPATH}:" . ZkEnsemble::TLS_JARS, 'CuratorBench') unless @$jvm;
 	my ($from_curator, $to_curator) = @$jvm;
 	$to_curator->printflush(join(' ', $zk->hosts =~ s{^zookeepers://}{}r, $which, $clients, $for, $warm_up) . "\n");
-	return peer_result(scalar(<$from_curator>) // die "CuratorBench failed\n");
+	return peer_result(read_peer($zk, $from_curator));
 }
 
 sub bare { my ($zk, $which, $clients, $for) = @_; return peer($zk, "$work/peers/bare", $zk->hosts, $for, 0.2); }

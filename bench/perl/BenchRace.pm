@@ -29,8 +29,8 @@ my %code = (
 # result.
 our %raced;
 
-# A figure with its unit: of the field median or rate.
-sub figure_of { my ($field, $r) = @_; return $field eq 'median' ? us($r->{median}) : per_second($r->{rate}); }
+# A figure with its unit: of the field rate, or of one that is a time.
+sub figure_of { my ($field, $r) = @_; return $field eq 'rate' ? per_second($r->{rate}) : us($r->{$field}); }
 
 # race($what, %options): measure, and write rows for the pages.
 #
@@ -40,6 +40,7 @@ sub figure_of { my ($field, $r) = @_; return $field eq 'median' ? us($r->{median
 #	field	what is compared: median (of the latency) or rate
 #	peers	the clients to compare with; others do not run
 #	users	the line for users, which is about one node
+#	cpu		the line for users about the coordinator's CPU time in a cycle
 #	worker	report the worker's CPU time in a cycle
 #	runs	how many, if not the usual number
 sub race
@@ -67,8 +68,13 @@ sub race
 			my $figures = figure_of($field, $r->{zklock}) . ", $peer " . figure_of($field, $r->{$peer});
 			my @ratios = ratios($r, 'zklock', $peer, $field);
 			figure("$what, $where: compared with $peer", $figures, \@ratios);
-			tell_users("On $product, compared with $peer", $opt{users}, figure_of($field, $r->{zklock}), "$peer: " . figure_of($field, $r->{$peer}), \@ratios)
-			  if $opt{users} && $nodes == 1 && $peer eq $peers[0];
+			next if $nodes != 1 || $peer ne $peers[0];
+			foreach my $row (grep { $_->[0] } [ $opt{users}, $field ], [ $opt{cpu}, 'cpu_coordinator' ])
+			{
+				my ($text, $of) = @$row;
+				tell_users("On $product, compared with $peer", $text, figure_of($of, $r->{zklock}), "$peer: " . figure_of($of, $r->{$peer}),
+					[ ratios($r, 'zklock', $peer, $of) ]);
+			}
 		}
 		figure("$what, $where: CPU time of the worker in a cycle", '', [ grep { defined } map { $_->{cpu_server} } @{ $r->{zklock}{all} } ], 'µs')
 		  if $opt{worker};

@@ -20,6 +20,7 @@ sub section_many
 		field => 'rate',
 		peers => [ 'Curator', q(Go's Mutex), q(etcd's lock service) ],
 		users => 'Throughput: 64 connections, separate locks',
+		cpu => q(The same: the coordinator's CPU time for each lock),
 		worker => $_ == 1)
 	  foreach 1, 3;
 	return unless $full;
