@@ -4,7 +4,7 @@
  *	  The SQL functions that take and give back locks.
  *
  * While a loss is not acknowledged, a statement that only calls these passes, since it is
- * how one acknowledges it; statements.c knows them by ZKL_LOCK_FUNCTIONS.
+ * how one acknowledges it; guard/exempt.c knows them by ZKL_LOCK_FUNCTIONS.
  *
  * Copyright (c) 2026, zklock developers
  *

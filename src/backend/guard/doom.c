@@ -173,8 +173,9 @@ const char *
 zkl_doom_hint(void)
 {
 	for (int i = 0; i < zkl_nholds; i++)
-		if (zkl_holds[i].backend_count > 0 && strcmp(zkl_holds[i].name, zkl_guard.name) == 0)
-			return "Roll back, release the lock, and acquire it again before you repeat the work.";
+		if (zkl_holds[i].backend_count > 0 &&
+			(zkl_holds[i].loss != ZKL_LOSS_NONE || strcmp(zkl_holds[i].name, zkl_guard.name) == 0))
+			return "Roll back, release the lock, and acquire it again before you repeat the work. To release all backend-level locks, send SELECT zk_lock_release_all() or DISCARD ALL as a separate statement.";
 	return "Roll back, and acquire the lock again before you repeat the work.";
 }
 

@@ -6,6 +6,7 @@
  *	doom.c			what is wrong, and how it is said
  *	timer.c			layer 3, and the worker's signal
  *	statements.c	layers 1 and 5: hooks around statements
+ *	exempt.c		the statements that pass after a loss
  *	commit.c		layer 2: the end of the transaction
  *	terminate.c		ending the connection with FATAL ZK001
  *

@@ -18,12 +18,11 @@
 #include "catalog/pg_tablespace.h"
 #include "catalog/pg_type.h"
 #include "executor/executor.h"
-#include "optimizer/optimizer.h"
 #include "tcop/utility.h"
 #include "utils/backend_status.h"
 #include "utils/syscache.h"
 
-#include "backend/functions.h"
+#include "backend/guard/exempt.h"
 #include "backend/guard/guard_state.h"
 #include "backend/latch.h"
 #include "backend/messages.h"
@@ -42,23 +41,6 @@ static ProcessUtility_hook_type prev_ProcessUtility = NULL;
 static object_access_hook_type prev_object_access = NULL;
 static needs_fmgr_hook_type prev_needs_fmgr = NULL;
 static fmgr_hook_type prev_fmgr = NULL;
-
-
-#define ADDRESS(f)	f,
-
-/* One of those that take and give back locks, whatever it was renamed to? */
-static bool
-is_zklock_function(Oid oid)
-{
-	FmgrInfo	flinfo;
-	static const PGFunction ours[] = {ZKL_LOCK_FUNCTIONS(ADDRESS)};
-
-	fmgr_info(oid, &flinfo);
-	for (int i = 0; i < lengthof(ours); i++)
-		if (flinfo.fn_addr == ours[i])
-			return true;
-	return false;
-}
 
 /* Is it written in a procedural language? "trigger", unless NULL: is it for triggers? */
 static bool
@@ -80,6 +62,12 @@ is_procedural(Oid function, bool *trigger)
 	return procedural;
 }
 
+static bool
+is_procedural_call(const Node *node)
+{
+	return IsA(node, FuncExpr) && is_procedural(((const FuncExpr *) node)->funcid, NULL);
+}
+
 bool
 zkl_guard_is_called_by_code(void)
 {
@@ -88,54 +76,22 @@ zkl_guard_is_called_by_code(void)
 
 	if (zkl_guard.nesting != 1 || stmt == NULL)
 		return zkl_guard.nesting > 0;
-	if (!IsA(stmt->planTree, Result))
+	if (IsA(stmt->planTree, FunctionScan))
+	{
+		foreach(lc, ((FunctionScan *) stmt->planTree)->functions)
+		{
+			if (is_procedural_call(lfirst_node(RangeTblFunction, lc)->funcexpr))
+				return true;
+		}
+	}
+	else if (!IsA(stmt->planTree, Result))
 		return false;
 	foreach(lc, stmt->planTree->targetlist)
 	{
-		FuncExpr   *call = (FuncExpr *) lfirst_node(TargetEntry, lc)->expr;
-
-		if (IsA(call, FuncExpr) && is_procedural(call->funcid, NULL))
+		if (is_procedural_call((Node *) lfirst_node(TargetEntry, lc)->expr))
 			return true;
 	}
 	return false;
-}
-
-/*
- * A FROM-less SELECT of direct zklock calls passes while a loss is not
- * acknowledged, since it is how one acknowledges it. Their arguments may be made of constants and
- * parameters by immutable functions, which the planner might have called as well; a statement
- * inside one is looked at like any other.
- */
-static bool
-query_is_exempt(PlannedStmt *stmt)
-{
-	Plan	   *plan = stmt->planTree;
-	ListCell   *lc;
-
-	if (stmt->commandType != CMD_SELECT || stmt->hasModifyingCTE || stmt->subplans != NIL ||
-		!IsA(plan, Result) || plan->lefttree != NULL || plan->qual != NIL ||
-		((Result *) plan)->resconstantqual != NULL || plan->targetlist == NIL)
-		return false;
-	foreach(lc, plan->targetlist)
-	{
-		TargetEntry *target = lfirst_node(TargetEntry, lc);
-		FuncExpr   *call = (FuncExpr *) target->expr;
-
-		if (!IsA(call, FuncExpr) || !is_zklock_function(call->funcid) ||
-			contain_mutable_functions((Node *) call->args))
-			return false;
-	}
-	return true;
-}
-
-/* So does a CALL of zk_lock_wait, which acquires. */
-static bool
-call_is_exempt(Node *stmt)
-{
-	FuncExpr   *call = IsA(stmt, CallStmt) ? ((CallStmt *) stmt)->funcexpr : NULL;
-
-	return call != NULL && is_zklock_function(call->funcid) &&
-		!contain_mutable_functions((Node *) call->args);
 }
 
 /* COMMIT PREPARED and ROLLBACK PREPARED end somebody else's transaction: that is work. */
@@ -300,7 +256,7 @@ guard_ExecutorStart(QueryDesc *queryDesc, int eflags)
 	bool		foreign = !explain_only && zkl_written_note_plan(queryDesc->plannedstmt);
 
 	if (zkl_guard.nesting == 0)
-		zkl_guard.exempt = zkl_is_concerned() && query_is_exempt(queryDesc->plannedstmt);
+		zkl_guard.exempt = zkl_is_concerned() && zkl_query_is_exempt(queryDesc->plannedstmt);
 	if (zkl_is_concerned() && !explain_only && !(zkl_guard.nesting == 0 && zkl_guard.exempt))
 		begin_statement();
 	zkl_enter_level();
@@ -363,7 +319,7 @@ guard_ExecutorRun(ZKL_EXECUTOR_RUN_PARAMS)
 
 	/* a cursor's next rows: its start may be long ago */
 	if (zkl_guard.nesting == 0)
-		zkl_guard.exempt = zkl_is_concerned() && query_is_exempt(queryDesc->plannedstmt);
+		zkl_guard.exempt = zkl_is_concerned() && zkl_query_is_exempt(queryDesc->plannedstmt);
 	if (zkl_is_concerned() && !(zkl_guard.nesting == 0 && zkl_guard.exempt))
 		begin_statement();
 	begin_running(&run, queryDesc);
@@ -464,7 +420,7 @@ guard_ProcessUtility(PlannedStmt *pstmt, const char *queryString, bool readOnlyT
 	volatile bool copy_in = copy_from && ((CopyStmt *) stmt)->filename == NULL && zkl_guard.nesting == 0;
 
 	if (zkl_guard.nesting == 0)
-		zkl_guard.exempt = utility_is_exempt(stmt) || (zkl_is_concerned() && call_is_exempt(stmt));
+		zkl_guard.exempt = utility_is_exempt(stmt) || (zkl_is_concerned() && zkl_call_is_exempt(stmt));
 	zkl_written_note_utility(stmt, false);
 	if (zkl_is_concerned() && !utility_is_exempt(stmt) && !(zkl_guard.nesting == 0 && zkl_guard.exempt))
 	{
@@ -627,7 +583,7 @@ guard_object_access(ObjectAccessType access, Oid classId, Oid objectId, int subI
 	if (access != OAT_FUNCTION_EXECUTE)
 		return;
 	if (zkl_guard.nesting == 0 && MyBEEntry != NULL && MyBEEntry->st_state == STATE_FASTPATH &&
-		!is_zklock_function(objectId))
+		!zkl_is_lock_function(objectId))
 		begin_statement();
 }
 
