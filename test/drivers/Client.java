@@ -1,10 +1,12 @@
 // Runs the commands of ZkDriver.pm on the HikariCP pool of doc/examples: java Client URL.
 
 import com.zaxxer.hikari.HikariConfig;
+import java.sql.CallableStatement;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
+import java.sql.Types;
 import java.util.Scanner;
 import javax.sql.DataSource;
 
@@ -22,6 +24,17 @@ public class Client {
 		}
 	}
 
+	private static String callproc(String[] words) throws SQLException {
+		String function = words[1];
+		try (CallableStatement statement = connection.prepareCall("{? = call " + function + (words.length > 2 ? "(?)}" : "()}"))) {
+			statement.registerOutParameter(1, function.endsWith("acquire") ? Types.BIGINT : function.endsWith("all") ? Types.INTEGER : Types.BOOLEAN);
+			if (words.length > 2)
+				statement.setString(2, words[2]);
+			statement.execute();
+			return String.valueOf(statement.getObject(1));
+		}
+	}
+
 	private static String run(String[] words) throws SQLException {
 		switch (words[0]) {
 			case "borrow" -> connection = pool.getConnection();
@@ -34,6 +47,9 @@ public class Client {
 			case "rollback" -> {
 				connection.rollback();
 				connection.setAutoCommit(true);
+			}
+			case "callproc" -> {
+				return callproc(words);
 			}
 			default -> {
 				return query(words);

@@ -60,6 +60,12 @@ class SQLAlchemy:
         with self.connection.begin():
             return self.connection.exec_driver_sql(sql, values).scalar()
 
+    def callproc(self, function, *values):
+        """Uses psycopg2's own method, which psycopg 3 does not have."""
+        with self.connection.begin(), self.connection.connection.cursor() as cursor:
+            cursor.callproc(function, values)
+            return cursor.fetchone()[0]
+
 
 class Asyncpg:
     def __init__(self, recipe, url):

@@ -7,7 +7,8 @@
 # A program of test/drivers reads one command a line and answers with one line. The commands are
 # borrow, release, begin, commit, rollback and query. They use the driver's own API. A query has at
 # most one parameter and returns one value. The other commands return "ok". A failure returns
-# "error", the SQLSTATE or "none", and the message.
+# "error", the SQLSTATE or "none", and the message. The clients jdbc and sqlalchemy also have callproc,
+# which takes a function's name and at most one argument.
 #
 # The server must listen on 127.0.0.1.
 #

@@ -138,6 +138,7 @@ typedef struct GuardCall
 								 * too */
 	uint64		epoch;			/* fence.epoch at the last pass, or 0 */
 	int64		token;			/* that passed then */
+	bool		own;			/* that token is known to be the writer's own */
 } GuardCall;
 
 PG_FUNCTION_INFO_V1(zkl_fence_check);
@@ -354,7 +355,7 @@ errhint_guard(const char *hint)
 {
 	if (ActivePortal == NULL || ActivePortal->commandTag != CMDTAG_COPY)
 		return errhint("%s", hint);
-	return errhint("%s To restore a dump, load the data before the guard exists: run pg_restore with --section=pre-data, then --section=data, then --section=post-data. With --data-only, add --disable-triggers.",
+	return errhint("%s To restore a dump, load the data before the guard exists: run pg_restore with --section=pre-data, then --section=data, then --section=post-data. With --data-only, add --disable-triggers, and afterwards set ENABLE ALWAYS or ENABLE REPLICA again on guards that had it.",
 				   hint);
 }
 
@@ -596,9 +597,9 @@ update_sets_column(const TriggerData *call, AttrNumber column)
 	return true;
 }
 
-/* The token that the new row brings along. */
+/* The token that the new row brings along. *kept is set if an UPDATE does not set its column. */
 static int64
-token_of_row(TriggerData *call, const GuardCall *guard)
+token_of_row(TriggerData *call, const GuardCall *guard, bool *kept)
 {
 	HeapTuple	row = call->tg_trigtuple;
 	Datum		token;
@@ -614,14 +615,7 @@ token_of_row(TriggerData *call, const GuardCall *guard)
 	if (TRIGGER_FIRED_BY_UPDATE(call->tg_event))
 	{
 		row = call->tg_newtuple;
-		if (!update_sets_column(call, guard->column))
-			ereport(ERROR,
-					(errcode(ZKL_ERRCODE_FENCING_TOKEN_MISSING),
-					 errmsg("no fencing token for \"%s\"", guard->resource),
-					 errdetail("The UPDATE of table \"%s\" does not set column \"%s\", and the stored token belongs to an earlier writer.",
-							   RelationGetRelationName(call->tg_relation),
-							   call->tg_trigger->tgargs[1]),
-					 errhint("Set the column to the token of the lock's holder.")));
+		*kept = !update_sets_column(call, guard->column);
 	}
 	token = heap_getattr(row, guard->column, RelationGetDescr(call->tg_relation), &isnull);
 	if (isnull)
@@ -633,6 +627,26 @@ token_of_row(TriggerData *call, const GuardCall *guard)
 						   RelationGetRelationName(call->tg_relation)),
 				 errhint_guard("Set the column to the token of the lock's holder.")));
 	return DatumGetInt64(token);
+}
+
+/*
+ * An UPDATE does not set the token column, as when an ORM omits an unchanged value. The row's token
+ * may be an earlier writer's, so this backend must hold it, or this transaction must have presented
+ * it. Code in a security-restricted operation cannot use its caller's token.
+ */
+static void
+require_own_token(TriggerData *call, const GuardCall *guard, int64 token)
+{
+	zkl_guard_check();
+	if (token > 0 && !InSecurityRestrictedOperation() &&
+		(zkl_fence_is_presented(guard->resource, token) || token_of_lock(guard->resource) == token))
+		return;
+	ereport(ERROR,
+			(errcode(ZKL_ERRCODE_FENCING_TOKEN_MISSING),
+			 errmsg("no fencing token for \"%s\"", guard->resource),
+			 errdetail("The UPDATE of table \"%s\" does not set column \"%s\", and the row's token is neither held by this backend nor presented in this transaction.",
+					   RelationGetRelationName(call->tg_relation), call->tg_trigger->tgargs[1]),
+			 errhint("Set the column to the token of the lock's holder. If it has that token already, present the token with zk_fence_check first.")));
 }
 
 /*
@@ -712,14 +726,22 @@ zkl_fence_guard(PG_FUNCTION_ARGS)
 
 	if (guard->column != InvalidAttrNumber)
 	{
-		int64		token = token_of_row(call, guard);
+		bool		kept = false;
+		int64		token = token_of_row(call, guard, &kept);
 
-		if (guard->epoch != fence.epoch || guard->token != token)
+		/*
+		 * One statement can insert a row with a token, and update another
+		 * that keeps it.
+		 */
+		if (guard->epoch != fence.epoch || guard->token != token || (kept && !guard->own))
 		{
-			if (guard->checked)
+			if (kept)
+				require_own_token(call, guard, token);
+			else if (guard->checked)
 				require_presentation(call, guard, token);
 			pass(fcinfo->flinfo->fn_oid, guard->resource, token, false, false);
 			guard->token = token;
+			guard->own = kept;
 			guard->epoch = fence.epoch;
 		}
 	}

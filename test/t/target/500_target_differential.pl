@@ -91,7 +91,6 @@ sub documented
 	return unless $operation->{keeps_token};
 	my $presented = ($client->{presented}[-1]{$resource} // 0) == $operation->{keeps_token};
 	return 'an UPDATE that keeps a token that was not presented' if !$presented && $file eq 'error ZK004';
-	return 'an UPDATE that keeps the presented token' if $presented && $extension eq 'error ZK004' && $operation->{sql} =~ /SET who/;
 	return;
 }
 
@@ -307,6 +306,12 @@ foreach my $arguments ('', q{''}, q{'a'}, q{'b'}, (map { "'a', '$_'" } qw(n i d 
 		same_outcome("$trigger ($arguments): $_", "$table; CREATE TRIGGER g $trigger EXECUTE FUNCTION zk_fence_guard($arguments); $_; TABLE t")
 		  foreach 'INSERT INTO t VALUES (2, 2, 2, 2)', 'UPDATE t SET n = 3, d = 3, "a ""b" = 3', 'TRUNCATE t', $arguments =~ /^'a'(?:, 'n')?$/ ? 'DELETE FROM t' : ();
 	}
+}
+foreach my $arguments (q{'a', 'n'}, q{'a', 'n', 'checked'})
+{
+	my $guarded = "$table; INSERT INTO t VALUES (2); CREATE TRIGGER g BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION zk_fence_guard($arguments)";
+	like(same_outcome("($arguments): an UPDATE keeps the presented token", "$guarded; UPDATE t SET i = 7 WHERE n = 2 RETURNING i"), qr/^\s*7$/, 'which passes');
+	is(same_outcome("($arguments): an UPDATE keeps another token", "$guarded; UPDATE t SET i = 7 WHERE n = 1"), 'error ZK004', 'which is refused');
 }
 my $view = "$table; CREATE VIEW v AS TABLE t; CREATE TRIGGER i INSTEAD OF INSERT ON v FOR EACH ROW EXECUTE FUNCTION";
 is(same_outcome("a view with $_->[0]", "$view $_->[0]; INSERT INTO v VALUES (2)"), "error $_->[1]", 'which is refused')
