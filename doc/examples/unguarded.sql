@@ -1,8 +1,44 @@
--- unguarded.sql - list the partitions and children that lack their parent's guard.
+-- unguarded.sql - list the tables through which a write can pass a guard.
+--
+-- A write that names the table "unguarded" can change rows of the table "guarded" without firing
+-- its trigger "tgname" or an equivalent one. A disabled guard is listed with its own table.
 
-SELECT i.inhrelid::regclass AS unguarded, t.tgrelid::regclass AS guarded, t.tgname
-FROM pg_trigger t
-	JOIN pg_proc p ON p.oid = t.tgfoid AND p.proname = 'zk_fence_guard'
-	JOIN pg_inherits i ON i.inhparent = t.tgrelid
-WHERE NOT EXISTS (SELECT FROM pg_trigger o WHERE o.tgrelid = i.inhrelid AND o.tgfoid = t.tgfoid
-	AND o.tgargs = t.tgargs AND o.tgtype & 60 = t.tgtype & 60);
+WITH RECURSIVE guard AS (
+	SELECT t.* FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid WHERE p.proname = 'zk_fence_guard'
+), below (guarded, member) AS (
+	-- The rows of a guarded table include those of its partitions and children.
+	SELECT tgrelid, tgrelid FROM guard
+	UNION
+	SELECT guarded, inhrelid FROM below JOIN pg_inherits ON inhparent = member
+), above (member, named) AS (
+	-- A write to a table can name that table, or any of its ancestors.
+	SELECT member, member FROM below
+	UNION
+	SELECT member, inhparent FROM above JOIN pg_inherits ON inhrelid = named
+)
+SELECT named::regclass AS unguarded, guarded::regclass AS guarded, g.tgname
+FROM guard g
+	JOIN below ON guarded = g.tgrelid
+	JOIN above USING (member)
+	JOIN pg_class m ON m.oid = member
+	JOIN pg_class n ON n.oid = named
+	JOIN (VALUES ('INSERT', 4), ('DELETE', 8), ('UPDATE', 16), ('TRUNCATE', 32)) e (event, flag)
+		ON g.tgtype & flag <> 0
+-- A partitioned table keeps its rows in its partitions, and only such a table passes an INSERT on.
+WHERE (m.relkind <> 'p' OR NOT EXISTS (SELECT FROM pg_inherits WHERE inhparent = member))
+	AND (event <> 'INSERT' OR named = member OR n.relkind = 'p')
+	AND NOT EXISTS (
+		SELECT FROM pg_trigger o
+		WHERE o.tgrelid IN (named, member, guarded) AND o.tgfoid = g.tgfoid AND o.tgargs = g.tgargs
+			AND o.tgtype & flag <> 0
+			-- A row trigger fires where the row is, and a statement trigger on the named table.
+			-- TRUNCATE also fires the triggers of the tables below it.
+			AND CASE WHEN event = 'TRUNCATE' THEN (o.tgrelid, named) IN (TABLE above)
+				WHEN o.tgtype & 1 = 1 THEN o.tgrelid = member ELSE o.tgrelid = named END
+			-- It must fire whenever the guard would: ENABLE ALWAYS, WHEN and UPDATE OF.
+			AND o.tgenabled IN ('A', CASE g.tgenabled WHEN 'D' THEN 'O' ELSE g.tgenabled END)
+			AND (o.tgqual IS NULL OR g.tgqual IS NOT NULL)
+			AND (event <> 'UPDATE' OR o.tgattr = '' OR g.tgattr <> ''))
+UNION
+SELECT tgrelid::regclass, tgrelid::regclass, tgname FROM guard WHERE tgenabled = 'D'
+ORDER BY 1, 2, 3;

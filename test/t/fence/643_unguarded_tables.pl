@@ -1,0 +1,134 @@
+# doc/examples/unguarded.sql lists exactly the tables through which a write passes a guard. The test
+# puts random guards on trees of partitions and children, and compares the list with real writes.
+#
+# Either coordinator will do.
+
+use strict;
+use warnings;
+
+use List::Util qw(uniq);
+use PostgreSQL::Test::Utils qw(slurp_file);
+use Test::More;
+use ZkTest;
+
+my $node = PostgreSQL::Test::Cluster->new('target');
+$node->init;
+$node->start;
+my $session = ZkTest::Session->new($node);
+my $query = slurp_file('doc/examples/unguarded.sql');
+
+# Each table that stores rows has one, with its own id. c3 has the two parents c2 and side.
+sql($node, <<'END');
+CREATE EXTENSION zklock;
+CREATE TABLE p0 (id int, n int) PARTITION BY LIST (id);
+CREATE TABLE p1 PARTITION OF p0 FOR VALUES IN (1, 2) PARTITION BY LIST (id);
+CREATE TABLE p2 PARTITION OF p1 FOR VALUES IN (1) PARTITION BY LIST (id);
+CREATE TABLE p3 PARTITION OF p2 FOR VALUES IN (1);
+CREATE TABLE p4 PARTITION OF p1 FOR VALUES IN (2);
+CREATE TABLE c0 (id int, n int);
+CREATE TABLE side (id int, n int);
+CREATE TABLE c1 () INHERITS (c0);
+CREATE TABLE c2 () INHERITS (c1);
+CREATE TABLE c3 () INHERITS (c2, side);
+INSERT INTO p0 VALUES (1), (2);
+INSERT INTO c0 VALUES (3); INSERT INTO c1 VALUES (4); INSERT INTO c2 VALUES (5); INSERT INTO c3 VALUES (6); INSERT INTO side VALUES (7);
+
+-- Does the write change a row of the guarded table without a token?
+CREATE FUNCTION passes(command text, guarded text) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+	content text := format('SELECT array_agg(t::text ORDER BY t::text)::text FROM %I t', guarded);
+	before text;
+	after text;
+BEGIN
+	EXECUTE content INTO before;
+	EXECUTE command;
+	EXECUTE content INTO after;
+	RAISE SQLSTATE 'UNDO0';
+EXCEPTION
+	WHEN SQLSTATE 'UNDO0' THEN RETURN before IS DISTINCT FROM after;
+	WHEN SQLSTATE 'ZK004' OR check_violation THEN RETURN false;
+END $$;
+END
+
+sub guard
+{
+	my ($table, $level, $events, $arguments) = @_;
+	$events //= 'INSERT OR UPDATE OR DELETE';
+	$arguments //= q{'r'};
+	return "CREATE TRIGGER ${level}_$table BEFORE $events ON $table FOR EACH $level EXECUTE FUNCTION zk_fence_guard($arguments);";
+}
+
+# Returns the first column of the list, after these commands.
+sub listed
+{
+	my ($commands) = @_;
+	my $answer = $session->query("BEGIN; $commands; $query ROLLBACK");
+	die $answer if $answer =~ /ERROR/;
+	return join ' ', uniq sort map { s/\|.*//r } split /\n/, $answer;
+}
+
+my @trees = ([qw(p0 p1 p2 p3 p4)], [qw(c0 c1 c2 c3 side)]);
+my %outcomes;
+srand 1;
+foreach my $round (1 .. 120)
+{
+	my @tables = @{ $trees[ $round % 2 ] };
+	my $density = rand;
+	my @guards = grep { rand() < $density / ($_->[1] eq 'row' ? 2 : 1) } map { ([ $_, 'statement' ], [ $_, 'row' ]) } @tables;
+	next unless @guards;
+	my $commands = join ' ', map { guard(@$_) } @guards;
+	my $guarded = join ',', uniq map { $_->[0] } @guards;
+	my $open = $session->query(<<"END");
+BEGIN; $commands
+SELECT string_agg(DISTINCT named, ' ' ORDER BY named)
+FROM unnest('{@{[ join ',', @tables ]}}'::text[]) named, unnest('{$guarded}'::text[]) guarded,
+	unnest(ARRAY['INSERT INTO %I VALUES (1)', 'INSERT INTO %I VALUES (2)', 'UPDATE %I SET n = 1 WHERE id = %s', 'DELETE FROM %I WHERE id = %s']) command,
+	generate_series(1, CASE WHEN command ~ 'WHERE' THEN 7 ELSE 1 END) id
+WHERE passes(format(command, named, id), guarded);
+ROLLBACK
+END
+	is(listed($commands), $open, join(', ', map { "@$_" } @guards) . ": [$open]");
+	$outcomes{ $open eq '' ? 'closed' : 'open' }++;
+}
+cmp_ok($outcomes{$_}, '>', 10, "many trees were $_") foreach qw(open closed);
+
+is($session->query('BEGIN;' . guard('p3', 'statement') . "$query ROLLBACK"),
+	join("\n", map { "$_|p3|statement_p3" } qw(p0 p1 p2)), 'a row names the open table, the guarded one and its guard');
+
+my $all = 'INSERT OR UPDATE OR DELETE OR TRUNCATE';
+my $partition = guard('p4', 'statement', $all) . guard('p1', 'statement');
+my $siblings = guard('p0', 'row');
+my $children = guard('c3', 'row');
+is(listed(guard('p4', 'statement', 'TRUNCATE')), '', 'TRUNCATE of a parent fires the guard of a partition');
+is(listed(guard('c2', 'statement', 'TRUNCATE')), 'c3 side', 'but not that of a parent');
+is(listed(guard('c3', 'statement', 'INSERT')), '', 'an INSERT into a parent does not reach a child');
+is(listed($partition . $siblings), '', 'a row guard closes the ways around statement guards');
+
+my $side = guard('side', 'row');
+is(listed($side . $children), '', 'a child with the same guard');
+is(listed($side . $_), 'c0 c1 c2 c3 side', "a weaker one: $_")
+  foreach guard('c3', 'row', 'INSERT OR UPDATE'), guard('c3', 'row', 'INSERT OR UPDATE OF n OR DELETE'),
+  guard('c3', 'row', undef, q{'another'}), $children =~ s/EXECUTE/WHEN (false) EXECUTE/r,
+  "$children ALTER TABLE c3 DISABLE TRIGGER ALL", "$children ALTER TABLE c3 ENABLE REPLICA TRIGGER row_c3";
+
+is(listed("CREATE TABLE alone (); @{[ guard('alone', $_) ]} ALTER TABLE alone DISABLE TRIGGER USER"), 'alone', "a disabled $_ guard")
+  foreach qw(row statement);
+is(listed("$siblings ALTER TABLE p4 DISABLE TRIGGER row_p0"), 'p0 p1 p4', 'a guard that is disabled on one partition');
+is(listed("$siblings ALTER TABLE p4 ENABLE ALWAYS TRIGGER row_p0"), '', 'a partition may fire more often than its parent');
+
+foreach my $mode (qw(ALWAYS REPLICA))
+{
+	my $enable = "ALTER TABLE p0 ENABLE $mode TRIGGER row_p0";
+	my $dump = $node->basedir . '/p3.dump';
+	sql($node, "$siblings $enable");
+	is(listed(''), '', "$mode: nothing is listed");
+	$node->command_ok([ 'pg_dump', '-Fc', '-t', 'p3', '-f', $dump, 'postgres' ], "$mode: a partition is dumped");
+	$node->command_ok([ 'pg_restore', '--data-only', '--disable-triggers', '-d', 'postgres', $dump ], "$mode: and restored");
+	is(listed(''), 'p0 p1 p2 p3', "$mode: it is listed, with its ancestors");
+	is(listed($enable), '', "$mode: until the guard is enabled again on the parent");
+	sql($node, 'DROP TRIGGER row_p0 ON p0');
+}
+
+$session->quit;
+$node->stop;
+done_testing();
