@@ -11,6 +11,8 @@
  */
 #include "postgres.h"
 
+#include <limits.h>
+
 #include "catalog/pg_authid.h"
 #include "miscadmin.h"
 #include "utils/acl.h"
@@ -98,30 +100,115 @@ zkl_quota_charge(Oid role, ZklTime now)
 	pg_atomic_write_u64(&allowance->whole_at, whole_at);
 }
 
-static void
-check_allowance(Oid role)
+static bool
+has_allowance(Oid role)
+{
+	return zkl_new_directories_per_second != 0 && zkl_coordinator_kind() == ZKL_COORDINATOR_ZOOKEEPER &&
+		!superuser_arg(role);
+}
+
+/* How long it takes until the role's allowance is whole again. */
+static ZklTime
+debt_of(Oid role)
 {
 	for (int i = 0; i < ZKL_ALLOWANCES; i++)
 	{
 		ZklAllowance *allowance = &zkl_shared->allowances[i];
-		ZklTime		too_far;
+		ZklTime		debt;
 
 		if (pg_atomic_read_u32(&allowance->role) != role)
 			continue;
 		pg_read_barrier();
-		too_far = (ZklTime) pg_atomic_read_u64(&allowance->whole_at) - zkl_now() -
-			ZKL_MS(1000 * ZKL_ALLOWANCE_BURST);
-		if (too_far <= 0)
-			return;
-		ereport(ERROR,
-				(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
-				 errmsg("too many new lock names for role \"%s\"", role_for_message(role)),
-				 errdetail("Each name is a directory in %s. The role has created more than %d, at a rate above %d per second.",
-						   zkl_coordinator_name(),
-						   ZKL_ALLOWANCE_BURST * zkl_new_directories_per_second,
-						   zkl_new_directories_per_second),
-				 errhint("Reuse lock names, or use new ones at a lower rate. A superuser can raise zklock.new_directories_per_second if the ensemble has the capacity.")));
+		debt = (ZklTime) pg_atomic_read_u64(&allowance->whole_at) - zkl_now();
+		return Max(debt, 0);
 	}
+	return 0;
+}
+
+/* The debt up to which a request may be sent. */
+static ZklTime
+debt_limit(bool use_reserve)
+{
+	return ZKL_MS(1000) * (ZKL_ALLOWANCE_BURST - (use_reserve ? 0 : ZKL_ALLOWANCE_RESERVE));
+}
+
+int
+zkl_quota_directories(const char *name)
+{
+	int			n = 1;
+
+	/* Another backend may be overwriting the name of an entry. */
+	for (int i = 0; i < ZKL_NAME_MAX && name[i] != '\0'; i++)
+		n += name[i] == '/';
+	return n;
+}
+
+/*
+ * The most that the role's unanswered requests can add to its debt. The worker charges only
+ * afterwards, so without this, concurrent requests would all spend the same allowance. The scan
+ * takes no lock; the reserve absorbs the requests that it misses.
+ */
+static ZklTime
+pending_debt_of(Oid role)
+{
+	ZklTime		debt = 0;
+
+	for (int i = 0; i < zkl_shared->nentries; i++)
+	{
+		ZklEntry   *entry = &zkl_shared->entries[i];
+
+		if ((Oid) (pg_atomic_read_u64(&zkl_owners[i]) >> 32) == role &&
+			pg_atomic_read_u32(&entry->phase) == ZKL_PHASE_WANTED && !pg_atomic_read_u32(&entry->queued))
+			debt += zkl_quota_directories(entry->name) * cost_of_directory();
+	}
+	return debt;
+}
+
+ZklTime
+zkl_quota_delay(const char *name, bool use_reserve)
+{
+	Oid			role = GetSessionUserId();
+	ZklTime		debt = has_allowance(role) ? debt_of(role) : 0;
+	ZklTime		excess;
+
+	if (debt == 0)
+		return 0;
+	if (use_reserve)
+		return Max(debt - debt_limit(true), 0);
+
+	/*
+	 * Names wait for the same limit, or short ones would starve long ones.
+	 * Only a name that could take over half of the reserve waits longer.
+	 */
+	excess = zkl_quota_directories(name) * cost_of_directory() - ZKL_MS(1000) * ZKL_ALLOWANCE_RESERVE / 2;
+	excess = debt + pending_debt_of(role) + Max(excess, 0) - debt_limit(false);
+	return Min(Max(excess, 0), debt);
+}
+
+int
+zkl_quota_spare_directories(void)
+{
+	Oid			role = GetSessionUserId();
+	ZklTime		spare;
+
+	if (!has_allowance(role))
+		return INT_MAX;
+	spare = debt_limit(false) - debt_of(role) - pending_debt_of(role);
+	return (int) (Max(spare, 0) / cost_of_directory());
+}
+
+void
+zkl_quota_raise_new_names(bool waited)
+{
+	ereport(ERROR,
+			(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
+			 errmsg("too many new lock names for role \"%s\"", role_for_message(GetSessionUserId())),
+			 errdetail("Each name is a directory in %s. The role has created more than %d, at a rate above %d per second.%s",
+					   zkl_coordinator_name(),
+					   (int) (debt_limit(!waited) / ZKL_MS(1000)) * zkl_new_directories_per_second,
+					   zkl_new_directories_per_second,
+					   waited ? " The request waited for that limit until its timeout." : ""),
+			 errhint("Reuse lock names, use new ones at a lower rate, or wait with a longer timeout. A superuser can raise zklock.new_directories_per_second if the ensemble has the capacity.")));
 }
 
 static pg_atomic_uint32 *
@@ -271,7 +358,7 @@ bound_use(const Caps *caps, uint64 taken)
 }
 
 static void
-raise_too_many(const Caps *caps, const Use *use, int more)
+raise_too_many(const Caps *caps, const Use *use, int more, const char *remedy)
 {
 	if (caps->of_backend > 0 && use->of_backend > caps->of_backend)
 		ereport(ERROR,
@@ -279,48 +366,45 @@ raise_too_many(const Caps *caps, const Use *use, int more)
 				 errmsg("too many zklock locks for one backend"),
 				 errdetail("A backend can hold or wait for %d locks at a time, including locks that are being released.",
 						   caps->of_backend),
-				 errhint("Release locks. A superuser can raise zklock.max_locks_per_backend.")));
+				 errhint("%s. A superuser can raise zklock.max_locks_per_backend.", remedy)));
 	if (caps->of_role > 0 && use->of_role > caps->of_role)
 		ereport(ERROR,
 				(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
 				 errmsg("too many zklock locks for role \"%s\"", role_for_message(caps->role)),
 				 errdetail("The backends of a role can together hold or wait for %d locks at a time, including locks that are being released.",
 						   caps->of_role),
-				 errhint("Release locks. A superuser can raise zklock.max_locks_per_role.")));
+				 errhint("%s. A superuser can raise zklock.max_locks_per_role.", remedy)));
 	if (use->all > zkl_shared->nentries)
 		ereport(ERROR,
 				(errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
 				 errmsg("too many zklock locks"),
 				 errdetail("The request is for %d more, and the server has %d entries in total for locks that are held, awaited or being released.",
 						   more, zkl_shared->nentries),
-				 errhint("Release locks, or increase zklock.max_locks and restart the server.")));
+				 errhint("%s, or increase zklock.max_locks and restart the server.", remedy)));
 	ereport(ERROR,
 			(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
 			 errmsg("too many zklock locks"),
 			 errdetail("The last %d of %d entries are reserved for superusers and members of pg_monitor.",
 					   caps->reserved, zkl_shared->nentries),
-			 errhint("Release locks, or increase zklock.max_locks and restart the server.")));
+			 errhint("%s, or increase zklock.max_locks and restart the server.", remedy)));
 }
 
 void
-zkl_quota_check_room(int more)
+zkl_quota_check_room(int more, ZklRemedy remedy)
 {
 	Caps		caps = read_caps();
 	Use			use = count_use(&caps, more, true);
 
 	if (!is_within(&caps, &use))
-		raise_too_many(&caps, &use, more);
+		raise_too_many(&caps, &use, more, remedy());
 }
 
 int
-zkl_quota_take_entry(bool patient)
+zkl_quota_take_entry(bool patient, ZklRemedy remedy)
 {
 	Caps		caps = read_caps();
 	Use			use;
 	int			index;
-
-	if (!caps.superuser && zkl_new_directories_per_second != 0)
-		check_allowance(caps.role);
 
 	/*
 	 * First take it, then count: of two who come at once both may be refused
@@ -354,11 +438,11 @@ zkl_quota_take_entry(bool patient)
 			return -1;
 	}
 	if (index >= 0)
-		raise_too_many(&caps, &use, 1);
+		raise_too_many(&caps, &use, 1, remedy());
 	ereport(ERROR,
 			(errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
 			 errmsg("too many zklock locks"),
 			 errdetail("All %d entries are in use by locks that are held, awaited or being released.",
 					   zkl_shared->nentries),
-			 errhint("Release locks, or increase zklock.max_locks and restart the server.")));
+			 errhint("%s, or increase zklock.max_locks and restart the server.", remedy())));
 }

@@ -23,11 +23,12 @@
 #define ZKL_QUOTA_H
 
 #include "common/clock.h"
+#include "common/compat.h"
 #include "port/atomics.h"
 
 /*
  * What a role may still make: its allowance is whole again at "whole_at", which moves on
- * with each directory. Who asks when it is further away than the burst is refused, so only what
+ * with each directory. No request is sent while it is further away than the burst, so only what
  * was under way by then moves it further. Written by the worker only.
  */
 typedef struct ZklAllowance
@@ -56,6 +57,12 @@ typedef struct ZklJobCount
 /* A burst of this many seconds' worth of directories is allowed. */
 #define ZKL_ALLOWANCE_BURST 50
 
+/* Requests that can wait leave this many seconds of the burst to the role's tries and jobs. */
+#define ZKL_ALLOWANCE_RESERVE 10
+
+/* Returns the start of a hint: how this backend can free entries. Called only for an error. */
+typedef const char *(*ZklRemedy) (void);
+
 /* role << 32 | pid of each entry's owner; 0 = free */
 extern pg_atomic_uint64 *zkl_owners;
 
@@ -65,7 +72,7 @@ extern void zkl_quota_init(ZklAllowance *allowances, ZklJobCount *jobs, pg_atomi
  * For an owner: zkl_entry_take() within the caps, or an error. "patient": -1 instead of an
  * error when there is room as soon as the worker has freed what was let go.
  */
-extern int	zkl_quota_take_entry(bool patient);
+extern int	zkl_quota_take_entry(bool patient, ZklRemedy remedy);
 
 /* Raises 53400 if the coordinator, which has "total" tick records, has no room for another. */
 extern void zkl_quota_check_jobs(int total);
@@ -82,7 +89,22 @@ extern void zkl_quota_return_job(Oid role);
  * An error if so many more entries would not be within the caps. Others may be faster: to take
  * them can fail all the same.
  */
-extern void zkl_quota_check_room(int more);
+extern void zkl_quota_check_room(int more, ZklRemedy remedy);
+
+/* Returns the most directories that a request for this name can create. */
+extern int	zkl_quota_directories(const char *name);
+
+/*
+ * Returns 0 if the role's allowance permits a request for this name now, and otherwise the time
+ * after which to ask again. Only the coordinator knows whether a name is new, so all count as new.
+ */
+extern ZklTime zkl_quota_delay(const char *name, bool use_reserve);
+
+/* Returns how many directories the role can create now without using its reserve, or INT_MAX. */
+extern int	zkl_quota_spare_directories(void);
+
+/* Raises 53400 for a request that the allowance has stopped: at once, or after it has waited. */
+pg_noreturn extern void zkl_quota_raise_new_names(bool waited);
 
 /* For the worker: a directory was made for an entry of this role. */
 extern void zkl_quota_charge(Oid role, ZklTime now);

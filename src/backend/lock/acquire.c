@@ -45,6 +45,9 @@
 /* The transaction that was warned about its snapshot. */
 static LocalTransactionId warned_lxid = InvalidLocalTransactionId;
 
+/* When the current call last waited for the role's allowance of new names, or 0. */
+static ZklTime throttled_at = 0;
+
 /*
  * To acquire a lost lock again, at the same level, acknowledges the loss; but
  * not to fail to, and it does not undo what the loss did to this transaction.
@@ -266,6 +269,20 @@ raise_timeout(Wait *wait, ZklEntry *entry)
 			 errhint("The setting lock_timeout ended the wait.") : 0));
 }
 
+const char *
+zkl_how_to_free_locks(void)
+{
+	int			staying = 0;
+
+	for (int i = 0; i < zkl_nholds; i++)
+		staying += zkl_hold_stays(&zkl_holds[i]) && zkl_holds[i].backend_count == 0;
+	if (staying == 0)
+		return "Release locks";
+	if (staying == zkl_nholds)
+		return "Run COMMIT to free the locks that this transaction keeps until it ends";
+	return "Release backend-level locks and run COMMIT to free those that this transaction keeps until it ends";
+}
+
 static void
 raise_failed(Wait *wait, ZklEntry *entry)
 {
@@ -281,7 +298,7 @@ raise_failed(Wait *wait, ZklEntry *entry)
 					 errmsg("too many locks for one %s session", zkl_coordinator_name()),
 					 errdetail("Adding lock \"%s\" could make the %s session too large for the ensemble to end it.",
 							   name, zkl_coordinator_name()),
-					 errhint("Release locks, or use shorter names.")));
+					 errhint("%s, or use shorter names.", zkl_how_to_free_locks())));
 			break;
 		case ZKL_REFUSAL_COUNTER:
 			ereport(ERROR,
@@ -343,7 +360,7 @@ take_entry(void)
 	ZklTime		until = zkl_now() + ROOM_WITHIN;
 	int			entryno;
 
-	while ((entryno = zkl_quota_take_entry(zkl_now() < until)) < 0)
+	while ((entryno = zkl_quota_take_entry(zkl_now() < until, zkl_how_to_free_locks)) < 0)
 		zkl_sleep(ROOM_POLL_MS, &wait_event, "ZklockAcquire");
 	return entryno;
 }
@@ -364,6 +381,10 @@ zkl_wait_submit(Wait *wait, bool speculative)
 	zkl_copy_as_utf8(database, sizeof(database), get_database_name(MyDatabaseId));
 	zkl_copy_as_utf8(user, sizeof(user), GetUserNameFromId(GetUserId(), true));
 	zkl_copy_as_utf8(application, sizeof(application), application_name);
+
+	/* A call that can wait has checked its allowance before. */
+	if (is_nowait(wait) && zkl_quota_delay(wait->name, true) > 0)
+		zkl_quota_raise_new_names(false);
 
 	wait->entryno = take_entry();
 	zkl_pending_add(wait->entryno);
@@ -575,6 +596,13 @@ raise_too_late(Wait *wait, ZklEntry *entry, ZklTime now)
 	if (wait->phase == ZKL_PHASE_WANTED && now < zkl_word_deadline(word) && !entry->try &&
 		(pg_atomic_read_u32(&entry->queued) || wait->seen_taken))
 		raise_timeout(wait, entry);
+	/* The wait for the allowance has left the coordinator too little time. */
+	if (wait->phase == ZKL_PHASE_WANTED && now < zkl_word_deadline(word) && throttled_at != 0 &&
+		now - throttled_at < ZKL_MS(TRY_TIMEOUT_MS))
+	{
+		count_timeout(wait);
+		zkl_quota_raise_new_names(true);
+	}
 	if (wait->phase == ZKL_PHASE_WANTED && now < zkl_word_deadline(word) && !wait->try &&
 		wait->timeout > 0 && wait->before > 0 && now - wait->start < ZKL_MS(TRY_TIMEOUT_MS))
 		raise_not_all(wait);
@@ -643,13 +671,44 @@ can_deadlock(const Wait *wait)
 		wait->downgrade == NULL;
 }
 
+/*
+ * Wait until the role's allowance of new names permits the request, or raise 53400 at the deadline.
+ * Returns false if an earlier grant of the call is lost meanwhile. Time alone restores the
+ * allowance, so this wait is part of no deadlock.
+ *
+ * A downgrade creates no directory, and the request for a permit blocks the semaphore's queue with
+ * its turn. Both may therefore use the reserve.
+ */
+static bool
+wait_for_allowance(Wait *wait)
+{
+	bool		use_reserve = wait->downgrade != NULL || wait->permits > 0;
+	ZklTime		delay;
+
+	while ((delay = zkl_quota_delay(wait->name, use_reserve)) > 0)
+	{
+		ZklTime		left = wait->deadline == 0 ? delay : wait->deadline - zkl_now();
+
+		if (left <= 0)
+			zkl_quota_raise_new_names(true);
+		zkl_wait_pause(wait, Min(delay, left));
+		throttled_at = zkl_now();
+		if (zkl_pending_is_lost())
+			return false;
+	}
+	return true;
+}
+
 /* Ask for the lock and wait for it; a wait that fails is an error. */
 static WaitStep
 wait_for_grant(Wait *wait)
 {
-	ZklEntry   *entry = zkl_wait_submit(wait, false);
+	ZklEntry   *entry;
 	WaitStep	step;
 
+	if (!is_nowait(wait) && !wait_for_allowance(wait))
+		return WAIT_AGAIN;
+	entry = zkl_wait_submit(wait, false);
 	if (can_deadlock(wait))
 		zkl_deadlock_begin((int) (entry - zkl_shared->entries));
 	while ((step = zkl_wait_check(wait, entry)) == WAIT_ON)
@@ -788,7 +847,7 @@ prepare(Wait *waits, int n)
 		nrequests++;
 	}
 	if (nrequests > 1)
-		zkl_quota_check_room(nrequests);
+		zkl_quota_check_room(nrequests, zkl_how_to_free_locks);
 }
 
 WaitStep
@@ -838,6 +897,7 @@ request_all(Wait *waits, int n)
 {
 	volatile WaitStep step;
 
+	throttled_at = 0;
 	PG_TRY();
 	{
 		do

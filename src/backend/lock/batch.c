@@ -19,6 +19,8 @@
  */
 #include "postgres.h"
 
+#include <limits.h>
+
 #include "backend/lock/internal.h"
 #include "shared/shmem.h"
 
@@ -38,27 +40,28 @@
 /*
  * Return how many of these n names form the next batch, or 0 if the first one is handled alone.
  * A batch has at most "window" requests. It passes over names that are held, and ends before a
- * downgrade, which is no try.
+ * downgrade, which is no try. If the call can wait, the batch also fits into the role's allowance
+ * of new names, because only an ordinary request waits for that.
  */
 static int
 batch_length(const Wait *waits, int n, int window)
 {
 	int			nrequests = 0;
 	int			components = 0;
+	int			spare;
 	int			length;
 
 	if (waits[0].together < 2 || waits[0].hold != NULL)
 		return 0;
+	spare = is_nowait(&waits[0]) ? INT_MAX : zkl_quota_spare_directories();
 	for (length = 0; length < n && nrequests < window && components < BATCH_COMPONENTS; length++)
 	{
 		if (waits[length].hold != NULL)
 			continue;
-		if (waits[length].downgrade != NULL)
+		components += zkl_quota_directories(waits[length].name);
+		if (waits[length].downgrade != NULL || components > spare)
 			break;
 		nrequests++;
-		components++;
-		for (const char *c = waits[length].name; *c != '\0'; c++)
-			components += *c == '/';
 	}
 	return nrequests >= BATCH_MIN || is_nowait(&waits[0]) ? length : 0;
 }

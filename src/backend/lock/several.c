@@ -106,7 +106,7 @@ acquire(FunctionCallInfo fcinfo, bool xact_level, bool try)
 		PG_RETURN_ARRAYTYPE_P(construct_empty_array(INT8OID));
 	/* then there is no need to look at each */
 	if (n > zkl_shared->nentries)
-		zkl_quota_check_room(n);
+		zkl_quota_check_room(n, zkl_how_to_free_locks);
 
 	names = sort_names(array, n);
 	sorted = palloc(n * sizeof(char *));

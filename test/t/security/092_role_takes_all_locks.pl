@@ -124,15 +124,15 @@ SKIP:
 	# the allowance grows again from the first name on
 	my $start = time;
 	is($flood->query(q{DO $$ BEGIN FOR i IN 1 .. 400 LOOP PERFORM zk_lock_acquire('burst ' || i); PERFORM zk_lock_release('burst ' || i); END LOOP; END $$}), '', 'hundreds of new names at once are nothing');
-	my $answer = $flood->query(q{DO $$ DECLARE n int := 0; BEGIN LOOP n := n + 1; PERFORM zk_lock_acquire('flood/a/b/c/d/e/f' || n); PERFORM zk_lock_release('flood/a/b/c/d/e/f' || n); IF n > 2000 THEN EXIT; END IF; END LOOP; END $$});
+	my $answer = $flood->query(q{DO $$ DECLARE n int := 0; BEGIN LOOP n := n + 1; PERFORM zk_lock_try_acquire('flood/a/b/c/d/e/f' || n); PERFORM zk_lock_release('flood/a/b/c/d/e/f' || n); IF n > 2000 THEN EXIT; END IF; END LOOP; END $$});
 	like($answer, qr/ERROR:  53400: too many new lock names for role "batch"\n.*created more than 500, at a rate above 10 per second.*\nHINT:  Reuse lock names/, 'thousands are refused');
 	my @made = grep { /^f\d+$/ } $zk->ls(lock_directory('flood/a/b/c/d/e'));
 	cmp_ok(scalar @made, '<', 100 + 10 * (time - $start) + 10, 'after a few hundred');
 	my $another = ZkTest::Session->new($node, user => 'batch');
-	like($another->query(q{DO $$ BEGIN FOR i IN 1 .. 200 LOOP PERFORM zk_lock_acquire('flood/again' || i); PERFORM zk_lock_release('flood/again' || i); END LOOP; END $$}), qr/ERROR:  53400: too many new lock names/, 'for all backends of the role');
+	like($another->query(q{DO $$ BEGIN FOR i IN 1 .. 200 LOOP PERFORM zk_lock_try_acquire('flood/again' || i); PERFORM zk_lock_release('flood/again' || i); END LOOP; END $$}), qr/ERROR:  53400: too many new lock names/, 'for all backends of the role');
 	my $third = ZkTest::Session->new($node, user => 'third');
 	like($third->query(q{SELECT zk_lock_acquire('third ' || 1)}), qr/^\d+$/, 'others are not concerned');
-	ok(defined poll_until(sub { $another->query(q{SELECT zk_lock_acquire('flood/new')}) =~ /^\d+$/ }), 'and after a moment nor is the role');
+	ok(defined poll_until(sub { $another->query(q{SELECT zk_lock_try_acquire('flood/new')}) =~ /^\d+$/ }), 'and after a moment nor is the role');
 	is($node->safe_psql('postgres', q{SELECT count(zk_lock_acquire('super ' || i)) FROM generate_series(1, 40) i}), '40', 'nor is a superuser');
 	# names that are there cost nothing
 	is($third->query(q{DO $$ BEGIN FOR i IN 1 .. 700 LOOP PERFORM zk_lock_acquire('the same'); PERFORM zk_lock_release('the same'); END LOOP; END $$}), '', 'a name that is there is no new directory');

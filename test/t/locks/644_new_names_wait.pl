@@ -1,0 +1,131 @@
+# A request that has time left waits for its role's allowance of new names, and leaves a reserve for
+# tries and jobs. With 5 directories a second, the burst is 250, and the last 50 are the reserve.
+
+use strict;
+use warnings;
+
+use Test::More;
+use Time::HiRes qw(time);
+use ZkTest;
+
+zookeeper_only('etcd has no directories');
+
+my $zk = coordinator(tick => 500)->start;
+my $node = zk_server('a', $zk, conf => "zklock.new_directories_per_second = 5\nmax_connections = 100\n");
+my $refused = qr/ERROR:  53400: too many new lock names/;
+
+# Returns a session of a new role, which has its whole allowance.
+sub new_role
+{
+	my ($role) = @_;
+	sql($node, "CREATE ROLE $role LOGIN; SELECT zk_grant('$role', 'job')");
+	return ZkTest::Session->new($node, user => $role);
+}
+
+sub loop_of
+{
+	my ($n, $body) = @_;
+	return "DO \$\$ DECLARE t bigint; BEGIN FOR i IN 1 .. $n LOOP $body; COMMIT; END LOOP; END \$\$";
+}
+
+sub names { my ($prefix, $n) = @_; return "ARRAY(SELECT $prefix || j FROM generate_series(1, $n) j)"; }
+
+# Returns whether the role gets a new name by a try, and can claim the tick of a new job.
+sub reserve_is_left
+{
+	my ($role) = @_;
+	my $session = ZkTest::Session->new($node, user => $role);
+	my $answer = $session->query("SELECT zk_xact_lock_try_acquire('${role}_try'), zk_tick_claim('${role}_job', now())");
+	$session->quit;
+	return like($answer, qr/^\d+\|\d+$/, "$role: a try and a tick pass meanwhile");
+}
+
+# Each batch needs at least 270 directories, so at least 4 s even with the whole burst.
+my %batches = (
+	single => loop_of(270, q{PERFORM zk_xact_lock_acquire('single/' || i)}),
+	procedure => loop_of(270, q{CALL zk_lock_wait('procedure/' || i, token => t); PERFORM zk_lock_release_all()}),
+	semaphore => loop_of(90, q{PERFORM zk_semaphore_acquire('semaphore/' || i, 2); PERFORM zk_lock_release_all()}),
+	semaphore_wait => loop_of(90, q{CALL zk_semaphore_wait('semaphore_wait/' || i, 2, token => t); PERFORM zk_lock_release_all()}),
+	several => 'DO $$ BEGIN PERFORM zk_xact_locks_acquire(' . names(q{'several/'}, 270) . q{, timeout => '3 min'); END $$},
+	deep => q{DO $$ BEGIN PERFORM zk_xact_locks_acquire(ARRAY(SELECT 'deep' || j || repeat('/d', 29) FROM generate_series(1, 10) j), timeout => '3 min'); END $$});
+my %session = map { $_ => new_role($_) } keys %batches;
+my $start = time;
+$session{$_}->send($batches{$_}) foreach keys %batches;
+
+# Meanwhile: tries use up the whole allowance of another role, again before each check.
+my $flood = new_role('flood');
+my $floods = 0;
+sub exhaust
+{
+	$floods++;
+	return $flood->query(loop_of(1000, "PERFORM zk_xact_lock_try_acquire('flood$floods-' || i || repeat('/d', 19))")) =~ $refused
+	  || die 'the tries are not refused';
+}
+
+$flood->query(q{SELECT zk_lock_acquire('held', 'write')});
+foreach my $call (
+	q{SELECT zk_lock_acquire('x', timeout => '100 ms')}, q{CALL zk_lock_wait('x', timeout => '100 ms')},
+	q{SELECT zk_semaphore_acquire('x', 2, '100 ms')}, q{SELECT zk_locks_acquire('{x,y,z}', timeout => '100 ms')},
+	q{BEGIN; SET LOCAL lock_timeout = 100; SELECT zk_xact_lock_acquire('x'); ROLLBACK})
+{
+	exhaust();
+	like($flood->query($call), qr/$refused.*more than 200.*waited/s, "the timeout ends the wait with 53400: $call");
+}
+foreach my $call (q{zk_lock_try_acquire(n)}, q{zk_lock_acquire(n, timeout => '0')}, q{zk_semaphore_try_acquire(n, 2)},
+	q{zk_locks_try_acquire(ARRAY[n, n || 'b'])})
+{
+	$floods++;
+	like($flood->query("BEGIN; SELECT count($call) FROM format('try$floods-%s', 1) p, generate_series(1, 100) i, concat(p, i, '/d/d/d') n; ROLLBACK"),
+		qr/$refused.*more than 250, at a rate above 5 per second\.\n/s, "$call does not wait");
+}
+exhaust();
+like($flood->query(q{SELECT zk_lock_acquire('held', 'write')}), qr/^\d+$/, 'a lock that is held needs no allowance');
+like($flood->query(q{BEGIN; SET LOCAL statement_timeout = 100; SELECT zk_lock_acquire('x'); ROLLBACK}),
+	qr/ERROR:  57014.*while waiting for lock "x"/s, 'statement_timeout ends the wait');
+
+sub begin_to_wait
+{
+	exhaust();
+	$flood->send(q{SELECT zk_lock_acquire('x')});
+	return $node->poll_query_until('postgres',
+		q{SELECT query ~ '''x''' AND wait_event_type = 'Extension' FROM pg_stat_activity WHERE usename = 'flood'}) || die 'no wait';
+}
+begin_to_wait();
+sql($node, 'SELECT pg_cancel_backend(' . $flood->backend . ')');
+like($flood->wait, qr/ERROR:  57014/, 'so does a cancel');
+begin_to_wait();
+lose($zk, 'held');
+like($flood->wait, qr/ERROR:  ZK001/, 'and the loss of another lock');
+$flood->query('SELECT zk_lock_release_all()');
+is(scalar contenders($zk, 'x'), 0, 'no request is left');
+
+poll_until(sub { scalar $zk->ls(lock_directory('single')) >= 200 }) // die 'the batch does not advance';
+reserve_is_left($_) foreach sort keys %batches;
+my $made = $zk->ls(lock_directory('single'));
+cmp_ok($made, '<=', 200 + 5 * (time - $start) + 2, 'the rate is kept');
+foreach my $role (sort keys %batches)
+{
+	is($session{$role}->wait, '', "$role: the batch ends without an error");
+}
+cmp_ok(time - $start, '>', (270 - 200) / 5 - 1, 'after the time that the rate requires');
+
+# The timeout of a call for several locks can end while it waits, or just after.
+like($session{several}->query('SELECT zk_xact_locks_acquire(' . names("'late$_/'", 200) . ", timeout => '$_ ms')"), $refused, "several locks, $_ ms: 53400")
+  foreach 200, 201, 202, 400;
+
+# More waiters than the reserve has directories. They must not all spend the same allowance.
+my @crowd = (new_role('crowd'), map { ZkTest::Session->new($node, user => 'crowd') } 1 .. 29);
+$crowd[0]->query(loop_of(190, q{PERFORM zk_xact_lock_acquire('crowd/' || i)}));
+$_->send(loop_of(1000, q{PERFORM zk_xact_lock_acquire('crowd' || pg_backend_pid() || '-' || i || '/a/b/c')})) foreach @crowd;
+$node->poll_query_until('postgres', q{SELECT count(*) = 30 FROM pg_stat_activity WHERE usename = 'crowd' AND wait_event_type = 'Extension'})
+  or die 'the crowd does not wait';
+reserve_is_left('crowd');
+sql($node, q{SELECT zk_job_schedule('scheduled', '* * * * *', first_at => date_trunc('minute', now())); GRANT EXECUTE ON ALL ROUTINES IN SCHEMA public TO crowd});
+like($node->safe_psql('postgres', q{SELECT outcome FROM zk_job_begin('scheduled')}, extra_params => [ '-U', 'crowd' ]), qr/^started$/, 'crowd: so does a scheduled job');
+is(scalar(grep { $_->answered } @crowd), 0, 'crowd: no waiter has failed');
+sql($node, q{SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'crowd'});
+is(scalar(grep { $_->wait =~ /FATAL:  57P01/ } @crowd), 30, 'crowd: the waiters can be terminated');
+
+$_->quit foreach $flood, values %session, @crowd;
+$node->stop;
+done_testing();
