@@ -31,16 +31,17 @@ zkl_deadline_init(void)
 	zkl_worker.deadline = zkl_word_deadline(pg_atomic_read_u64(&zkl_shared->lease));
 }
 
-/* The session of an earlier worker is over, which it may not have lived to say. */
+/*
+ * The session of an earlier worker is over, which it may not have lived to say. The generation
+ * changes even if no deadline was published, because that session may have granted a lock.
+ */
 void
 zkl_deadline_forget(void)
 {
 	uint64		word = pg_atomic_read_u64(&zkl_shared->lease);
 
 	zkl_worker.deadline = 0;
-	if (zkl_word_deadline(word) != 0)
-		pg_atomic_write_u64(&zkl_shared->lease,
-							zkl_word_make(0, zkl_word_generation(word) + 1, 0));
+	pg_atomic_write_u64(&zkl_shared->lease, zkl_word_make(0, zkl_word_generation(word) + 1, 0));
 }
 
 void
