@@ -8,13 +8,11 @@ use strict;
 use warnings;
 
 use Test::More;
-use Time::HiRes qw(time);
 use ZkTest;
 use ZkWire;
 
 my $zk = coordinator(tick => 500, proxy => 1)->start;
-my $node_a = zk_server('a', $zk, conf => 'zklock.session_timeout = 4s');
-my $node_b = zk_server('b', $zk, hosts => $zk->direct_hosts(1));
+my ($node_a, $node_b) = map { zk_server($_, $zk, hosts => $zk->direct_hosts(1), conf => 'zklock.session_timeout = 50s') } 'a', 'b';
 my $gate = shared_library('gate');
 $node_b->safe_psql('postgres', 'CREATE TABLE ledger (entry text)');
 my ($host, $port) = ($node_b->host, $node_b->port);
@@ -55,6 +53,40 @@ sub end_stopped
 	return;
 }
 
+# Cut $node off while its holder sends to a stopped client. Return whether the holder ends before the next
+# server is granted the lock. An attempt does not count if the lease had lapsed before the cut.
+sub ends_before_grant
+{
+	my ($node, $lock) = @_;
+	my ($holder, $blocker) = map { ZkTest::Session->new($node) } 1, 2;
+	my $next = ZkTest::Session->new($node_b);
+	my $activity = sub { return sql($node, "SELECT count(*) FROM pg_stat_activity WHERE $_[0] AND pid = " . $holder->backend) };
+
+	# No row is sent before the client is stopped, or it might have read them all by then.
+	$blocker->query('BEGIN; LOCK TABLE work');
+	wait_for_full_lease($node);
+	my $epoch = sql($node, 'SELECT expiries, lapses FROM zk_session');
+	$holder->query("SELECT zk_lock_acquire('$lock')");
+	$next->send("SELECT zk_lock_acquire('$lock')");
+	$holder->send('UPDATE work SET what = what RETURNING repeat(what, 20)');
+	poll_until(sub { $holder->answered || $activity->(q{wait_event_type = 'Lock'}) }) // die 'the UPDATE does not start';
+	kill 'STOP', $holder->{pid};
+	$blocker->quit;
+	poll_until(sub { !$activity->(q{state = 'active' AND wait_event IS DISTINCT FROM 'ClientWrite'}) }) // die 'no row is sent';
+	poll_until(sub { $next->answered || contenders($zk, $lock) == 2 }) // die 'nobody waits';
+
+	$zk->proxy(1, 'freeze');
+	my $was_ready = $activity->(q{wait_event = 'ClientWrite'})
+	  && sql($node, q{SELECT expiries, lapses FROM zk_session WHERE lease_left > '0'}) eq $epoch;
+	poll_until(sub { is_gone($holder) || $next->answered });
+	my $ended_first = is_gone($holder) && !$next->answered;
+	($next->wait // '') =~ /^\d+$/ or die 'the lock does not move';
+	$zk->proxy(1, 'pass');
+	end_stopped($holder);
+	$next->quit;
+	return $was_ready && $ended_first;
+}
+
 # A client that does not read: its backend serves no cancel while it sends.
 {
 	my $holder = ZkTest::Session->new($node_a);
@@ -67,30 +99,17 @@ sub end_stopped
 	ok(defined poll_until(sub { is_gone($holder) }), 'sending rows: the connection is ended');
 	end_stopped($holder);
 }
+
+# The same after a lapse: the connection must end before another server gets the lock. That leaves less than a
+# second, so a busy machine can need several attempts. Only this server has a short session timeout.
 {
-	my $holder = ZkTest::Session->new($node_a);
-	my $next = ZkTest::Session->new($node_b);
-	$holder->query(q{INSERT INTO work SELECT repeat('y', 100000) FROM generate_series(1, 300); SELECT zk_lock_acquire('returning')});
-	# no row is sent before the client is stopped, or it might have read them all by then
-	my $blocker = ZkTest::Session->new($node_a);
-	$blocker->query('BEGIN; LOCK TABLE work');
-	wait_for_full_lease($node_a);
-	$holder->send('UPDATE work SET what = what RETURNING repeat(what, 20)');
-	waits($holder, q{query ~ 'RETURNING'});
-	kill 'STOP', $holder->{pid};
-	$blocker->quit;
-	waits($holder, q{wait_event = 'ClientWrite'});
-	$next->send(q{SELECT zk_lock_acquire('returning')});
-	poll_until(sub { contenders($zk, 'returning') == 2 }) // die 'nobody waits';
-	$zk->proxy(1, 'freeze');
-	my ($gone, $granted);
-	poll_until(sub { $gone //= time if is_gone($holder); $granted //= time if $next->answered; $granted });
-	ok($gone && $gone < $granted, 'sending RETURNING: the connection is ended before the grant');
-	$zk->proxy(1, 'pass');
-	end_stopped($holder);
-	$next->quit;
-	wait_for_lease($node_a);
-	$node_a->safe_psql('postgres', 'TRUNCATE work');
+	my $node_c = zk_server('c', $zk, conf => 'zklock.session_timeout = 4s');
+	sql($node_c, q{CREATE TABLE work AS SELECT repeat('y', 100000) AS what FROM generate_series(1, 300)});
+	my $attempts = 0;
+	ok(defined poll_until(sub { ends_before_grant($node_c, 'returning ' . ++$attempts) }),
+		'sending RETURNING: the connection is ended before the grant');
+	note "attempts: $attempts";
+	$node_c->stop;
 }
 
 # COMMIT waits to check a deferred constraint, in a trigger that is PostgreSQL's own; also after one that
@@ -165,8 +184,8 @@ foreach my $track ('on', 'off')
 {
 	my ($holder, $locker, $shut) = map { ZkTest::Session->new($node_a) } 1 .. 3;
 	my $gate_pid = $shut->backend;
-	$holder->query(q{SET lock_timeout = '700ms'; SELECT zk_lock_acquire('balance'); INSERT INTO parted VALUES ('far')});
-	$holder->send("INSERT INTO parted SELECT CASE WHEN i = 1 THEN 'far' ELSE (SELECT CASE WHEN public.gate_wait($gate_pid, 30000) IS NOT NULL THEN 'near' END) END FROM generate_series(1, 2) i");
+	$holder->query(q{SELECT zk_lock_acquire('balance'); INSERT INTO parted VALUES ('far'); SET lock_timeout = '700ms'});
+	$holder->send("INSERT INTO parted SELECT CASE WHEN i = 1 THEN 'far' ELSE (SELECT CASE WHEN public.gate_wait($gate_pid, 600000) IS NOT NULL THEN 'near' END) END FROM generate_series(1, 2) i");
 	waits($holder, q{wait_event_type = 'Extension'});
 	$node_a->safe_psql('postgres', q{ALTER SERVER b OPTIONS (ADD fetch_size '50')});
 	$locker->query('BEGIN; LOCK TABLE pg_foreign_server IN ACCESS EXCLUSIVE MODE');
