@@ -39,7 +39,9 @@ sub members_of
 {
 	my ($database, $any_order) = @_;
 	my %members;
-	foreach my $entry (split /^(?=-- Name: )/m, dump_of($database, '--binary-upgrade', '--schema-only'))
+
+	# From PostgreSQL 19 on, this dump has data of the system catalogs for large objects. That is no member.
+	foreach my $entry (split /^(?=-- (?:Data for )?Name: )/m, dump_of($database, '--binary-upgrade', '--schema-only'))
 	{
 		my ($title) = $entry =~ /\A-- Name: (.*)/ or next;
 		$entry =~ s/^(?:--|\\unrestrict|SELECT pg_catalog\.binary_upgrade_set_next_|SET relfrozenxid|WHERE oid = '\d).*\n?//mg;
@@ -186,7 +188,8 @@ END
 	check_program("restored_$release", $release, 'dumped and restored');
 	if ($has_jobs)
 	{
-		is(sql($node, 'TABLE my_jobs; TABLE my_job_rows; TABLE zk_jobs', $_), "$job\n$job\n$job||", "$release: the views of jobs in $_")
+		my $new_columns = ZkRelease::version_of($release) eq '1.2' ? '||' : '';
+		is(sql($node, 'TABLE my_jobs; TABLE my_job_rows; TABLE zk_jobs', $_), "$job\n$job\n$job$new_columns", "$release: the views of jobs in $_")
 		  foreach $database, "restored_$release";
 		is(sql($node, q{SELECT reloptions FROM pg_class WHERE relname = 'zk_jobs'}, $database), '{security_barrier=true}', "$release: zk_jobs keeps its options");
 	}
