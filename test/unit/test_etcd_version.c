@@ -17,37 +17,54 @@ main(void)
 	static const struct
 	{
 		const char *version;
-		const char *hint;		/* a part of it; NULL = there is none */
+		const char *hint;		/* a part of its first sentence; NULL = there
+								 * is none */
 	}			cases[] = {
 		{"3.3.27", "not tested"},
 		{"2.3.8", "not tested"},
-		{"3.4.0", "can revoke healthy leases"},
-		{"3.4.19", "can revoke healthy leases"},
-		{"3.4.20", "install 3.4.22"},
-		{"3.4.21", "install 3.4.22"},
-		{"3.4.23", "can revoke healthy leases"},
-		{"3.4.30", "can revoke healthy leases"},
-		{"3.4.31", "stale data"},
-		{"3.4.41", "stale data"},
-		{"3.4.42", NULL},
-		{"3.5.0", "two servers hold the same lock: install 3.5.6"},
-		{"3.5.2", "two servers hold the same lock: install 3.5.6"},
-		{"3.5.5", "during defragmentation: install 3.5.6"},
-		{"3.5.6", "can revoke healthy leases"},
-		{"3.5.12", "can revoke healthy leases"},
-		{"3.5.13", "stale data"},
-		{"3.5.27", "stale data"},
-		{"3.5.28", NULL},
-		{"3.5.0-rc.1", "install 3.5.6"},
-		{"3.6.0", "stale data"},
-		{"3.6.8", "stale data"},
-		{"3.6.9", NULL},
+		{"3.4.0", "diverges if it restarts"},
+		{"3.4.23", "diverges if it restarts"},
+		{"3.4.45", "diverges if it restarts"},
+		{"3.5.0", "under load"},
+		{"3.5.0-rc.1", "under load"},
+		{"3.5.2", "under load"},
+		{"3.5.3", "crash during defragmentation"},
+		{"3.5.6", "crash during compaction"},
+		{"3.5.16", "snapshot during defragmentation"},
+		{"3.5.23", "compacted revision"},
+		{"3.6.0", "snapshot during defragmentation"},
+		{"3.6.14", "compacted revision"},
 		{"3.7.0", NULL},
 		{"4.5.0", NULL},
 		{"", NULL},
 		{"not provided", NULL},
 		{"3.5", NULL},
 		{"99999999999999999999.4.1", NULL},
+	};
+	static const struct
+	{
+		const char *fault;
+		const char *last;		/* the last version with it */
+		const char *fixed;
+	}			fixes[] = {
+		{"under load", "3.5.2", "3.5.3"},
+		{"NOSPACE", "3.4.99", "3.5.0"},
+		{"authentication is enabled", "3.4.7", "3.4.8"},
+		{"newly added", "3.4.21", "3.4.22"},
+		{"crash during defragmentation", "3.5.5", "3.5.6"},
+		{"acknowledged write", "3.4.20", "3.4.21"},
+		{"acknowledged write", "3.5.4", "3.5.5"},
+		{"during compaction", "3.4.31", "3.4.32"},
+		{"during compaction", "3.5.13", "3.5.14"},
+		{"receives a snapshot", "3.4.37", "3.4.38"},
+		{"receives a snapshot", "3.5.22", "3.5.23"},
+		{"receives a snapshot", "3.6.4", "3.6.5"},
+		{"stale data", "3.4.41", "3.4.42"},
+		{"stale data", "3.5.27", "3.5.28"},
+		{"stale data", "3.6.8", "3.6.9"},
+		{"healthy leases", "3.4.30", "3.4.31"},
+		{"healthy leases", "3.5.12", "3.5.13"},
+		{"gets no more fixes.", "3.4.0", "3.5.0"},
 	};
 	static const char *const linear[] = {"3.3.27", "3.4.23", "3.4.43", "3.5.29", "3.6.10"};
 	static const char *const quadratic[] = {"", "3.7.0", "3.4.44", "3.5.30", "3.6.11"};
@@ -56,8 +73,14 @@ main(void)
 	{
 		const char *hint = zkl_etcd_version_hint(cases[i].version);
 
-		CHECK(cases[i].hint == NULL ? hint == NULL : hint != NULL && strstr(hint, cases[i].hint) != NULL,
+		CHECK(cases[i].hint == NULL ? hint == NULL : hint != NULL && strstr(hint, cases[i].hint) != NULL &&
+			  strstr(hint, cases[i].hint) < strchr(hint, '.'),
 			  "\"%s\": %s", cases[i].version, hint != NULL ? hint : "nothing to say");
+	}
+	for (size_t i = 0; i < sizeof(fixes) / sizeof(fixes[0]); i++)
+	{
+		CHECK(strstr(zkl_etcd_version_hint(fixes[i].last), fixes[i].fault) != NULL, "%s: %s", fixes[i].last, fixes[i].fault);
+		CHECK(strstr(zkl_etcd_version_hint(fixes[i].fixed), fixes[i].fault) == NULL, "%s: not %s", fixes[i].fixed, fixes[i].fault);
 	}
 	for (size_t i = 0; i < sizeof(linear) / sizeof(linear[0]); i++)
 	{

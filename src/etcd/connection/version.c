@@ -7,50 +7,67 @@
  *
  *-------------------------------------------------------------------------
  */
+#include <limits.h>
 #include <stddef.h>
 #include <stdio.h>
+#include <string.h>
 
 #include "etcd/connection/version.h"
 
-/* A fault of the patches from "first" to "last" of 3.minor. */
+/* The minor versions 3.4 to 3.6 have known faults. */
+#define FIRST_MINOR		4
+#define MINORS			3
+
+/* No patch of that minor version has a fix. */
+#define NEVER			INT_MAX
+
 typedef struct Fault
 {
-	int			minor;
-	int			first;
-	int			last;
-	const char *hint;
+	struct
+	{
+		int			first;		/* the first patch that has the fault */
+		int			fixed;		/* the first one that does not */
+	}			patches[MINORS];
+	const char *text;
 } Fault;
 
-#define REVOKES "This version can revoke healthy leases when a paused leader resumes. A lock can then be lost, but never has two holders. Versions 3.4.31, 3.5.13 and later do so less often."
-#define STALE_READS "A linearizable read can return stale data after a member has paused or the leader has changed: install 3.4.42, 3.5.28, 3.6.9 or later."
-
-/* The worst ones first. */
+/* The worst ones first. doc/etcd.md has the same table. */
 static const Fault faults[] = {
-	{5, 0, 2, "Members can become inconsistent under load, so that two servers hold the same lock: install 3.5.6 or later."},
-	{5, 3, 5, "Members can become inconsistent after a crash during defragmentation: install 3.5.6 or later."},
-	{4, 20, 21, "With authentication enabled, a newly added member can become inconsistent: install 3.4.22 or later."},
-	{4, 0, 30, REVOKES},
-	{5, 6, 12, REVOKES},
-	{4, 31, 41, STALE_READS},
-	{5, 13, 27, STALE_READS},
-	{6, 0, 8, STALE_READS},
+	{{{0, 0}, {0, 3}, {0, 0}}, "Members can diverge if one is killed under load."},
+	{{{0, NEVER}, {0, 0}, {0, 0}}, "A member diverges if it restarts just after the alarm NOSPACE was disarmed."},
+	{{{0, 8}, {0, 0}, {0, 0}}, "Members can diverge when authentication is enabled."},
+	{{{20, 22}, {0, 0}, {0, 0}}, "With authentication, a newly added member can diverge."},
+	{{{0, 0}, {0, 6}, {0, 0}}, "A member can diverge after a crash during defragmentation."},
+	{{{0, 21}, {0, 5}, {0, 0}}, "A cluster of one member can lose an acknowledged write in a crash."},
+	{{{0, 32}, {0, 14}, {0, 0}}, "A member's revision can fall after a crash during compaction."},
+	{{{0, 38}, {0, 23}, {0, 5}}, "A member can be corrupted if it receives a snapshot during defragmentation."},
+	{{{0, NEVER}, {0, NEVER}, {0, NEVER}}, "Members can diverge if another client's transaction reads a compacted revision and writes."},
+	{{{0, 42}, {0, 28}, {0, 9}}, "A linearizable read can return stale data after a member has paused or the leader has changed."},
+	{{{0, 31}, {0, 13}, {0, 0}}, "A paused leader can revoke healthy leases when it resumes."},
 };
+
+#define ADVICE	"Diverged members can give a lock two holders until zklock finds them. Version 3.7 has none of these faults."
 
 const char *
 zkl_etcd_version_hint(const char *version)
 {
+	static char hint[1024];
 	int			major,
 				minor,
 				patch;
 
 	if (sscanf(version, "%9d.%9d.%9d", &major, &minor, &patch) != 3)
 		return NULL;
-	if (major < 3 || (major == 3 && minor < 4))
+	if (major < 3 || (major == 3 && minor < FIRST_MINOR))
 		return "zklock is not tested with versions before 3.4.";
-	for (size_t i = 0; major == 3 && i < sizeof(faults) / sizeof(faults[0]); i++)
-		if (minor == faults[i].minor && patch >= faults[i].first && patch <= faults[i].last)
-			return faults[i].hint;
-	return NULL;
+	if (major > 3 || minor >= FIRST_MINOR + MINORS)
+		return NULL;
+	hint[0] = '\0';
+	for (size_t i = 0; i < sizeof(faults) / sizeof(faults[0]); i++)
+		if (patch >= faults[i].patches[minor - FIRST_MINOR].first && patch < faults[i].patches[minor - FIRST_MINOR].fixed)
+			snprintf(hint + strlen(hint), sizeof(hint) - strlen(hint), "%s ", faults[i].text);
+	snprintf(hint + strlen(hint), sizeof(hint) - strlen(hint), "%s%s", ADVICE, minor == 4 ? " Version 3.4 gets no more fixes." : "");
+	return hint;
 }
 
 bool

@@ -14,7 +14,10 @@
 
 #include <stdbool.h>
 
-/* The worst fault of this version, and what to do; NULL = none that we know of. */
+/*
+ * Returns the known faults of this version, the worst first, and what to do; or NULL if none is
+ * known. The next call overwrites the text.
+ */
 extern const char *zkl_etcd_version_hint(const char *version);
 
 /*
