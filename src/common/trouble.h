@@ -29,6 +29,7 @@ typedef enum ZklTrouble
 	ZKL_TROUBLE_NOT_JOINED,		/* its members share a cluster ID, but do not
 								 * form one cluster */
 	ZKL_TROUBLE_NEW_CLUSTER,	/* the cluster ID changed, as after a restore */
+	ZKL_TROUBLE_DIVERGED,		/* members of the etcd cluster disagree */
 	ZKL_TROUBLE_TLS_FILES,		/* a zklock.ssl_* file is not usable */
 	ZKL_TROUBLE_CREDENTIALS_FILE,	/* zklock.credentials_file is not usable */
 	ZKL_TROUBLE_CERTIFICATE,	/* a ZooKeeper server's certificate, or the

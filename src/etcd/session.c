@@ -179,14 +179,22 @@ tell_lost(Etcd *etcd)
 			etcd_key_vanished(etcd, i);
 }
 
-/* A session begins with one lease, and each other one has replaced the one before. */
+/*
+ * A session begins with one lease, and each other one has replaced the one before. If the member
+ * has diverged, the keys may have moved only there, and would expire on the others. So a survey
+ * follows, unless every heartbeat replaces the lease.
+ */
 static void
 count_replacements(Etcd *etcd)
 {
 	int64_t		id = etcd->began ? etcd->lease.lease.id : 0;
 
 	if (id != 0 && etcd->counted_lease != 0 && id != etcd->counted_lease)
+	{
 		etcd->lease_replacements++;
+		if (etcd->lease.distrusted != etcd->lease.connection)
+			etcd_survey_soon(&etcd->conn, zkl_now());
+	}
 	etcd->counted_lease = id;
 }
 

@@ -266,7 +266,8 @@ the member has that many watches, and has sent them all past events.
 =item $etcd->save($file), $etcd->restore($file, @flags)
 
 A snapshot of the cluster, and a cluster made from it: all members are killed, and start with those
-data. @flags are more flags of "etcdctl snapshot restore".
+data. @flags are more flags of "etcdctl snapshot restore". For restore, $file can also be a reference to
+a list with one snapshot for each member.
 
 =cut
 
@@ -440,11 +441,14 @@ sub restore
 {
 	my ($self, $file, @flags) = @_;
 	$self->kill_all;
+	# A member would wait for the log index in the old token.
+	delete $self->{token};
 	foreach my $node ($self->all)
 	{
 		remove_tree("$self->{dir}/$node/data");
 		# etcdctl restores up to 3.5, etcdutl from there on
-		$self->_run(version() =~ /^3\.[0-5]\./ ? 'etcdctl' : 'etcdutl', 'snapshot', 'restore', $file, '--name', "m$node",
+		$self->_run(version() =~ /^3\.[0-5]\./ ? 'etcdctl' : 'etcdutl', 'snapshot', 'restore',
+			ref $file ? $file->[ $node - 1 ] : $file, '--name', "m$node",
 			'--data-dir', "$self->{dir}/$node/data", '--initial-cluster', $self->_members($self->all),
 			'--initial-cluster-token', "$self->{name}-$self->{owner}",
 			'--initial-advertise-peer-urls', $self->_peer_url($node), @flags);

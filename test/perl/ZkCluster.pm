@@ -453,6 +453,8 @@ sub node_of
 	my %node = map { ($self->{port}{$_}{front} => $_) } $self->all;
 	# /proc/net/tcp names the sockets, /proc/pid/fd those of the process
 	my %inode = map { (readlink($_) // '') =~ /^socket:\[(\d+)\]/ ? ($1 => 1) : () } glob "/proc/$pid/fd/*";
+	# On etcd, a worker has two connections to its member, and briefly another one to each for a survey.
+	my %count;
 	# a JVM's sockets are of the other family
 	foreach my $table ("/proc/$pid/net/tcp", "/proc/$pid/net/tcp6")
 	{
@@ -462,10 +464,10 @@ sub node_of
 			my @f = split ' ', $line;
 			next unless $f[9] && $inode{ $f[9] } && $f[3] eq '01';
 			my $node = $node{ hex((split /:/, $f[2])[1]) };
-			return $node if defined $node;
+			$count{$node}++ if defined $node;
 		}
 	}
-	return;
+	return (sort { $count{$b} <=> $count{$a} || $a <=> $b } keys %count)[0];
 }
 
 # ---------------------------------------------------------------------

@@ -9,8 +9,13 @@
  *
  * - at the start, after a reload and after the end of a session. No session begins before its
  *	 result. These are the only occasions on which a server can move without a majority;
- * - on each new connection, because an address can come to belong to another cluster;
+ * - on each new connection, because an address can come to belong to another cluster, and a member
+ *	 can diverge when it restarts;
+ * - after each replacement of the lease, and every CHECK_PERIOD, to find diverged members;
  * - again and again, until a majority answers.
+ *
+ * On a new connection, the steps of the lease do not wait for the comparison of checksums, so it
+ * does not shorten the outage that a holder survives. Only the requests for locks wait.
  *
  * A list that stands for a single address needs no survey.
  *
@@ -25,22 +30,15 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "etcd/connection/divergence.h"
+#include "etcd/connection/standing.h"
 #include "etcd/connection/survey.h"
 
 /* Without a majority, surveys are repeated every T/4, but at least this often. */
 #define REPEAT_MAX		ZKL_MS(5000)
 
-typedef enum Standing
-{
-	UNKNOWN,
-	OURS,
-	STRAY
-} Standing;
-
-/* ------------------------------------------------------------------------
- * The record of addresses
- * ------------------------------------------------------------------------
- */
+/* With a majority, surveys start this often. The manual promises one a minute. */
+#define CHECK_PERIOD	ZKL_MS(45000)
 
 /* Identifies the members of zklock.hosts, in any order and spelling. Never 0. */
 static uint32_t
@@ -55,32 +53,6 @@ hash_of_list(const Connection *conn)
 		hash += zkl_host_hash(name);
 	}
 	return Max(hash, 1);
-}
-
-static Standing
-standing_of(const Choice *choice, const char *address)
-{
-	uint32_t	hash = zkl_host_hash(address);
-
-	for (int i = 0; i < choice->n; i++)
-		if (choice->addresses[i].hash == hash)
-			return choice->addresses[i].stray ? STRAY : OURS;
-	return UNKNOWN;
-}
-
-/* A full record forgets the address that was seen longest ago. */
-static void
-record(Choice *choice, const char *address, bool stray)
-{
-	uint32_t	hash = zkl_host_hash(address);
-	int			i = 0;
-
-	while (i < choice->n && i < CHOICE_ADDRESSES - 1 && choice->addresses[i].hash != hash)
-		i++;
-	memmove(&choice->addresses[1], &choice->addresses[0], i * sizeof(choice->addresses[0]));
-	choice->addresses[0].hash = hash;
-	choice->addresses[0].stray = stray;
-	choice->n = Max(choice->n, i + 1);
 }
 
 /* Returns the survey's state of the address of the connection for calls, or NULL. */
@@ -113,7 +85,7 @@ list_answers(const Connection *conn, bool only_others, char *text, size_t size)
 	{
 		const Identity *identity = &survey->identities[k];
 		bool		same_id = identity->cluster == choice->cluster;
-		bool		stray = same_id && standing_of(choice, identity->address) == STRAY;
+		bool		stray = same_id && etcd_standing_of(choice, identity->address) == STRAY;
 		int			first = 0;
 
 		if (identity->cluster == 0 || (only_others && same_id && !stray))
@@ -234,7 +206,7 @@ find_current(Connection *conn, uint64_t *tag, ZklTime now)
 	for (int k = 0; k < survey->n; k++)
 	{
 		const Identity *identity = &survey->identities[k];
-		Standing	standing = standing_of(choice, identity->address);
+		Standing	standing = etcd_standing_of(choice, identity->address);
 
 		if (identity->cluster == 0 || identity->cluster != choice->cluster)
 			continue;
@@ -257,7 +229,10 @@ adopt(Connection *conn, uint64_t current_tag)
 	Choice	   *choice = conn->choice;
 
 	if (choice->cluster != survey->result.cluster || (survey->tag != 0 && survey->tag != current_tag))
+	{
 		choice->n = 0;
+		choice->diverged = false;
+	}
 	choice->cluster = survey->result.cluster;
 	choice->list = hash_of_list(conn);
 	choice->confirmed = survey->result.firm;
@@ -316,18 +291,35 @@ decide(Connection *conn, ZklTime now)
 	}
 }
 
-/* Record the addresses that have a tag. Some get it only after the decision. */
+/* The checksums have a result, too. */
+static void
+compare(Connection *conn, ZklTime now)
+{
+	Chooser    *chooser = &conn->chooser;
+
+	chooser->compared = true;
+	etcd_divergence_decide(conn);
+	if (chooser->tag != 0 && !chooser->survey->by_checksum.firm)
+		schedule(chooser, SURVEY_CHECK, now + Min(conn->stall, REPEAT_MAX));
+}
+
+/* Record the addresses that have a tag. Some get it, or their checksum, only after the decision. */
 static void
 record_tags(Connection *conn)
 {
 	const Survey *survey = conn->chooser.survey;
 
 	for (int k = 0; k < survey->n && conn->chooser.tag != 0; k++)
-		if (survey->identities[k].tag != 0)
-			record(conn->choice, survey->identities[k].address, survey->identities[k].tag != conn->chooser.tag);
+	{
+		const Identity *identity = &survey->identities[k];
+
+		if (identity->tag != 0)
+			etcd_standing_set(conn->choice, identity->address,
+							  identity->tag == conn->chooser.tag ? etcd_divergence_standing(conn, identity) : STRAY);
+	}
 }
 
-/* All votes are in. */
+/* All votes are in, or the next survey is due. */
 static void
 finish(Connection *conn, ZklTime now)
 {
@@ -339,7 +331,7 @@ finish(Connection *conn, ZklTime now)
 		list_answers(conn, true, strays, sizeof(strays)) > 0)
 		log_answers(conn, "zklock: zklock.hosts names members of another etcd cluster, which are not used", strays, NULL, now);
 	/* the majority may not include the member in use */
-	if (conn->member_cluster != 0 && own != NULL && own->tag == 0)
+	if (conn->member_cluster != 0 && own != NULL && own->checksum == 0)
 		schedule(chooser, SURVEY_CHECK, now + Min(conn->stall, REPEAT_MAX));
 	chooser->unverified_since = 0;
 	end_survey(chooser);
@@ -362,6 +354,34 @@ verify_until(const Connection *conn)
 	return conn->chooser.unverified_since + conn->timeout / 8;
 }
 
+/*
+ * The survey for a new connection starts when the connection has served. The cluster then has a
+ * leader, and the survey's logins do not delay the session's. Requests wait for at most T/8.
+ */
+static void
+check_new_connection(Connection *conn, ZklTime now)
+{
+	Chooser    *chooser = &conn->chooser;
+
+	if (chooser->unchecked_since == 0 || !conn->served)
+		return;
+	if (chooser->unchecked_until == 0)
+	{
+		chooser->unchecked_until = now + conn->timeout / 8;
+		etcd_survey_want(conn, SURVEY_CHECK);
+	}
+	else if (now >= chooser->unchecked_until)
+		chooser->unchecked_since = 0;
+}
+
+/* Returns true while the connection must send nothing that can lead to a grant. */
+bool
+etcd_choice_holds_requests(const Connection *conn)
+{
+	/* a full cluster cannot be checked, and its locks must be released */
+	return conn->chooser.unchecked_since != 0 && !conn->status.full;
+}
+
 /* Start a survey that is due, and decide as soon as its votes allow it. */
 void
 etcd_choice_advance(Connection *conn, ZklTime now)
@@ -372,13 +392,15 @@ etcd_choice_advance(Connection *conn, ZklTime now)
 
 	if (now >= verify_until(conn))
 		chooser->unverified_since = 0;
+	check_new_connection(conn, now);
 	if (may_start(conn) && now >= chooser->due)
 	{
 		chooser->survey = etcd_survey_start(conn, now);
 		chooser->reason = chooser->wanted;
 		chooser->wanted = SURVEY_NONE;
-		chooser->decided = chooser->met_stray = false;
+		chooser->decided = chooser->compared = chooser->met_stray = false;
 		chooser->earliest = now + RETRY_PERIOD;
+		schedule(chooser, SURVEY_CHECK, now + CHECK_PERIOD);
 	}
 	if (chooser->survey == NULL)
 		return;
@@ -387,11 +409,19 @@ etcd_choice_advance(Connection *conn, ZklTime now)
 		return;
 	if (!chooser->decided)
 		decide(conn, now);
+	if (!chooser->compared && chooser->survey->by_checksum.kind != ZKL_ETCD_VOTE_PENDING)
+		compare(conn, now);
 	record_tags(conn);
 	own = own_identity(conn);
 	if (own != NULL && own->step == IDENTITY_DONE)
 		chooser->unverified_since = 0;
-	if (complete)
+	if (!chooser->compared)
+		return;
+	etcd_divergence_report(conn);
+	if (own != NULL && own->checksum != 0 && chooser->survey->started >= chooser->unchecked_since)
+		chooser->unchecked_since = 0;
+	/* with a long T, a silent member could delay the next survey */
+	if (complete || now >= chooser->survey->started + CHECK_PERIOD)
 		finish(conn, now);
 }
 
@@ -403,6 +433,8 @@ etcd_choice_next(const Connection *conn, ZklTime now)
 	ZklTime		at = chooser->survey != NULL ? etcd_survey_next(conn, chooser->survey, now) :
 		may_start(conn) ? chooser->due : INT64_MAX;
 
+	if (chooser->unchecked_since != 0 && conn->served)
+		at = Min(at, chooser->unchecked_until);
 	return Min(at, verify_until(conn));
 }
 
@@ -423,6 +455,13 @@ etcd_survey_want(Connection *conn, SurveyReason reason)
 	schedule(chooser, reason, 0);
 }
 
+/* Request a survey for the time after a failover. */
+void
+etcd_survey_soon(Connection *conn, ZklTime now)
+{
+	schedule(&conn->chooser, SURVEY_CHECK, now + RETRY_PERIOD);
+}
+
 /* The worker has started. If it continues a session, that is no occasion to move. */
 void
 etcd_choice_attach(Connection *conn)
@@ -438,7 +477,7 @@ etcd_survey_is_pending(const Connection *conn)
 
 	return !etcd_session_state(conn).began && conn->member_cluster != 0 &&
 		(chooser->wanted == SURVEY_ANEW ||
-		 (chooser->survey != NULL && chooser->reason == SURVEY_ANEW && !chooser->decided));
+		 (chooser->survey != NULL && chooser->reason == SURVEY_ANEW && !chooser->compared));
 }
 
 /* The member of the connection for calls has reported its cluster ID. */
@@ -452,17 +491,19 @@ etcd_survey_identified(Connection *conn, uint64_t cluster, ZklTime now)
 
 	conn->member_cluster = cluster;
 	chooser->unverified_since = 0;
+	chooser->unchecked_since = now;
+	chooser->unchecked_until = 0;
 	/* a session from before the first survey must not wait for it */
 	if (choice->cluster == 0 && etcd_session_state(conn).began && !choice->conflict)
 		choice->cluster = etcd_session_state(conn).cluster_id;
-	if (cluster == choice->cluster && standing_of(choice, conn->address) == UNKNOWN)
+	if (cluster == choice->cluster && etcd_standing_of(choice, conn->address) == UNKNOWN)
 	{
 		chooser->unverified_since = now;
 		if (!in_progress)
 			etcd_survey_want(conn, SURVEY_CHECK);
 	}
 	else if (!in_progress)
-		schedule(chooser, SURVEY_CHECK, now + RETRY_PERIOD);	/* after the failover */
+		etcd_survey_soon(conn, now);	/* even if the connection never serves */
 }
 
 /* Returns what to do with the member of the connection for calls. That can change at any time. */
@@ -471,25 +512,25 @@ etcd_choice_verdict(Connection *conn)
 {
 	Chooser    *chooser = &conn->chooser;
 	const Choice *choice = conn->choice;
-	Standing	standing = standing_of(choice, conn->address);
+	Standing	standing = etcd_standing_of(choice, conn->address);
 
 	if (choice->cluster == 0)
 		return VERDICT_NO_CLUSTER;
 	if (etcd_survey_is_pending(conn))
 		return VERDICT_WAIT;
-	if (conn->member_cluster != choice->cluster || standing == STRAY)
+	if (conn->member_cluster != choice->cluster || standing == STRAY || standing == DIVERGED)
 	{
-		/* its cluster may have the majority now, as after a rebuild */
+		/* it may belong to the majority now, as after a rebuild or a repair */
 		schedule(chooser, SURVEY_CHECK, chooser->earliest);
 		chooser->met_stray = true;
-		return VERDICT_STRAY;
+		return conn->member_cluster == choice->cluster && standing == DIVERGED ? VERDICT_DIVERGED : VERDICT_STRAY;
 	}
-	if (standing == OURS)
-		return VERDICT_USE;
-	/* a survey that has decided early may still get this address's tag */
+	if (choice->diverged && !etcd_session_state(conn).began)
+		return VERDICT_NO_CLUSTER;
+	/* a survey that has decided early may still get this address's votes */
 	if (!etcd_session_state(conn).began && own_identity(conn) != NULL && own_identity(conn)->step != IDENTITY_DONE)
 		return VERDICT_WAIT;
-	return chooser->unverified_since != 0 ? VERDICT_WAIT : VERDICT_USE;
+	return standing != OURS && chooser->unverified_since != 0 ? VERDICT_WAIT : VERDICT_USE;
 }
 
 /* zklock.hosts stands for one address. A survey follows if it comes to stand for more. */
@@ -501,6 +542,8 @@ etcd_survey_skip(Connection *conn)
 	etcd_survey_want(conn, SURVEY_ANEW);
 	conn->chooser.met_stray = false;
 	memset(choice, 0, sizeof(*choice));
-	record(choice, conn->address, false);
+	conn->chooser.unchecked_since = 0;
+	etcd_standing_set(choice, conn->address, OURS);
 	show(conn, ZKL_TROUBLES, NULL);
+	etcd_divergence_report(conn);
 }

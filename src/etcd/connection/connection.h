@@ -6,6 +6,8 @@
  *	members.c		connects to one member at a time; requests and their responses
  *	auth.c			logins, and the token of each request
  *	choice.c		the cluster in use, and when it is chosen again
+ *	standing.c		what is known of each address
+ *	divergence.c	members of that cluster whose data differs
  *	survey.c		the votes of the members in zklock.hosts
  *	identity.c		the cluster of one address
  *	status.c		the members' version, size and alarms
@@ -35,6 +37,7 @@
 #define WATCH_METHOD		"/etcdserverpb.Watch/Watch"
 
 #define SEVERAL_CLUSTERS	"zklock.hosts names members of different etcd clusters"
+#define MEMBERS_DIVERGED	"the members of the etcd cluster have diverged, and no majority agrees"
 
 /* Room for an entry of zklock.hosts. */
 #define MEMBER_NAME_SIZE	(ZKL_HOST_SIZE + ZKL_PORT_SIZE + 4)
@@ -81,6 +84,15 @@ struct Request
 
 #define CHOICE_ADDRESSES	96
 
+/* How an address with the chosen cluster ID relates to the chosen cluster. */
+typedef enum Standing
+{
+	UNKNOWN,
+	OURS,
+	STRAY,						/* in another cluster with the same ID */
+	DIVERGED					/* a member, but a majority has other data */
+} Standing;
+
 /* The cluster in use, see choice.c. */
 typedef struct Choice
 {
@@ -89,11 +101,12 @@ typedef struct Choice
 								 * for; 0 = none */
 	bool		confirmed;		/* by a majority; otherwise it is provisional */
 	bool		conflict;		/* no new lock is granted */
+	bool		diverged;		/* likewise, because the members disagree */
 	int			n;
 	struct
 	{
 		uint32_t	hash;
-		bool		stray;		/* in another cluster with the same ID */
+		Standing	standing;
 	}			addresses[CHOICE_ADDRESSES];	/* the latest first */
 } Choice;
 
@@ -123,6 +136,7 @@ typedef struct Chooser
 	Survey	   *survey;			/* in progress, or NULL */
 	SurveyReason reason;		/* of that one */
 	bool		decided;		/* its result has been acted on */
+	bool		compared;		/* so have its checksums */
 	uint64_t	tag;			/* of the chosen cluster in it; 0 = none */
 	SurveyReason wanted;		/* of the next one */
 	ZklTime		due;			/* likewise */
@@ -130,6 +144,11 @@ typedef struct Chooser
 	bool		met_stray;		/* since the latest one began */
 	ZklTime		unverified_since;	/* the connection waits for the tag of its
 									 * address; 0 = it does not */
+	ZklTime		unchecked_since;	/* requests wait for the checksum of its
+									 * address; 0 = they do not */
+	ZklTime		unchecked_until;	/* the limit of that wait; 0 = the
+									 * connection has not served yet */
+	uint32_t	divergence_logged;	/* hash of that report; 0 = none */
 	ZklCauses	causes;
 } Chooser;
 
@@ -138,8 +157,9 @@ typedef enum Verdict
 {
 	VERDICT_USE,
 	VERDICT_WAIT,				/* for a survey */
-	VERDICT_NO_CLUSTER,			/* none is chosen */
-	VERDICT_STRAY				/* it is in another one */
+	VERDICT_NO_CLUSTER,			/* none can be used */
+	VERDICT_STRAY,				/* it is in another one */
+	VERDICT_DIVERGED			/* a majority has other data */
 } Verdict;
 
 /* See auth.c. */
@@ -296,6 +316,8 @@ extern void etcd_choice_attach(Connection *conn);
 extern void etcd_choice_advance(Connection *conn, ZklTime now);
 extern ZklTime etcd_choice_next(const Connection *conn, ZklTime now);
 extern Verdict etcd_choice_verdict(Connection *conn);
+extern bool etcd_choice_holds_requests(const Connection *conn);
+extern void etcd_survey_soon(Connection *conn, ZklTime now);
 extern void etcd_survey_want(Connection *conn, SurveyReason reason);
 extern bool etcd_survey_is_pending(const Connection *conn);
 extern void etcd_survey_identified(Connection *conn, uint64_t cluster, ZklTime now);

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * identity.c
- *	  The cluster of one address of zklock.hosts: its cluster ID, and its tag.
+ *	  The cluster of one address of zklock.hosts: its cluster ID, its tag, and its checksum.
  *
  * The query for the cluster ID is a request for a watch. Its response has the ID even if the
  * watch is refused, so it needs no login and no leader. Status and MemberList need a login in
@@ -15,8 +15,17 @@
  * So each address requests the same random lease, with a TTL of its own. In each cluster the
  * first request succeeds. The other addresses then read which TTL was granted. That is the tag:
  * within a survey, two addresses have the same one exactly if they are in the same cluster. The
- * lease has no keys, needs no permission, creates no revision, and expires by itself. An address
- * has no tag if its cluster has no leader, is full, or refuses the login.
+ * lease needs no permission, and expires by itself. An address has no tag if its cluster has no
+ * leader, is full, or refuses the login.
+ *
+ * An address with a tag then creates the "check key" on that lease, unless the key exists. A Txn
+ * with a put goes through the log whichever branch it takes, so members with the same data report
+ * the same create_revision for that key, however far one of them lags.
+ *
+ * That number is not enough. A member that is one revision ahead draws level when a session's
+ * write takes effect only on the others. So each address also lists the member keys and the
+ * records of jobs, as they were at that revision. The checksum covers the revision and the list.
+ * divergence.c acts on the checksums. An address has none if the write or the read fails.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -24,12 +33,19 @@
  */
 #include "etcd/connection/identity.h"
 
+#include <stdio.h>
 #include <string.h>
 
 #define LEASE_READ		"/etcdserverpb.Lease/LeaseTimeToLive"
 
 /* etcd raises a TTL to 1.5 election timeouts, which are at most 75 s. */
 #define TTL_MIN			80
+
+/* The checksum covers at most so many keys of each range. */
+#define RANGE_KEYS		500
+
+/* Room for <root>/.zklock/checks/<lease>. */
+#define CHECK_KEY_SIZE	(ZKL_ROOT_MAX + 40)
 
 /* Ask the member on a channel that is ready. Returns false if the channel does not take the request. */
 bool
@@ -114,7 +130,52 @@ send_read(Connection *conn, Identity *identity)
 	send_request(conn, identity, IDENTITY_READ, LEASE_READ, &request.base);
 }
 
-/* A login is expensive, and only versions from 3.4.42, 3.5.28 and 3.6.9 on demand one for leases. */
+/* No release reads below .zklock/checks, and a role with permission on the root may write there. */
+static void
+send_write(Connection *conn, Identity *identity)
+{
+	EtcdTxn    *txn = etcd_txn_new(&conn->arena);
+	char		key[CHECK_KEY_SIZE];
+
+	snprintf(key, sizeof(key), "%s/.zklock/checks/%016" PRIx64, conn->target->root, (uint64_t) identity->lease);
+	etcd_compare(&conn->arena, txn, ETCD_CREATED, key, 0);
+	etcd_put(&conn->arena, txn, ETCD_THEN, key)->lease = identity->lease;
+	(void) etcd_get(&conn->arena, txn, ETCD_ELSE, key);
+	send_request(conn, identity, IDENTITY_WRITE, TXN_METHOD, &txn->base);
+}
+
+/*
+ * List the keys below .zklock, except the check keys. The folders of jobs and ticks each end a
+ * range, so that their records do not displace member keys. A member may limit a Txn to four
+ * operations. The write must not carry these reads: before 3.7, that can make members diverge.
+ */
+static void
+send_keys(Connection *conn, Identity *identity)
+{
+	static const char *const ranges[][2] = {
+		{"/", "/checks/"}, {"/checks0", "/jobs0"}, {"/jobs0", "/ticks0"}, {"/ticks0", "0"}
+	};
+	EtcdTxn    *txn = etcd_txn_new(&conn->arena);
+
+	for (size_t i = 0; i < sizeof(ranges) / sizeof(ranges[0]); i++)
+	{
+		char		key[CHECK_KEY_SIZE];
+		EtcdRange  *range;
+
+		snprintf(key, sizeof(key), "%s/.zklock%s", conn->target->root, ranges[i][0]);
+		range = etcd_get(&conn->arena, txn, ETCD_THEN, key);
+		snprintf(key, sizeof(key), "%s/.zklock%s", conn->target->root, ranges[i][1]);
+		range->range_end = etcd_bytes(&conn->arena, key);
+		range->revision = identity->revision;
+		range->limit = RANGE_KEYS;
+		range->keys_only = true;
+		/* the member has applied that revision */
+		range->serializable = true;
+	}
+	send_request(conn, identity, IDENTITY_KEYS, TXN_METHOD, &txn->base);
+}
+
+/* Only versions from 3.4.42, 3.5.28 and 3.6.9 on demand a login for leases. The tag need not wait for it. */
 static void
 send_login(Connection *conn, Identity *identity)
 {
@@ -133,8 +194,8 @@ send_login(Connection *conn, Identity *identity)
 }
 
 /*
- * Query the tag of an address that is idle. "lease" is the same for all addresses of the survey,
- * and "number" differs. The lease outlasts the queries, which take less than T.
+ * Query the tag and the checksum of an address that is idle. "lease" is the same for all addresses
+ * of the survey, and "number" differs. The lease outlasts the queries, which take at most T.
  */
 void
 etcd_identity_query_tag(Connection *conn, Identity *identity, int64_t lease, int number)
@@ -151,10 +212,12 @@ on_login(Connection *conn, Identity *identity, const ZklEtcdHeard *heard)
 	Zklock__Etcd__AuthenticateResponse *response =
 		zklock__etcd__authenticate_response__unpack(&conn->arena.allocator, heard->len, heard->bytes);
 
-	if (response != NULL && zkl_etcd_channel_set_token(identity->channel, response->token))
+	if (response == NULL || !zkl_etcd_channel_set_token(identity->channel, response->token))
+		etcd_identity_close(identity);
+	else if (identity->tag == 0)
 		send_grant(conn, identity);
 	else
-		etcd_identity_close(identity);
+		send_write(conn, identity);
 }
 
 static void
@@ -165,7 +228,61 @@ on_read(Connection *conn, Identity *identity, const ZklEtcdHeard *heard)
 
 	/* it is 0 if there is no such lease */
 	if (response != NULL && response->grantedttl > 0)
+	{
 		identity->tag = (uint64_t) response->grantedttl;
+		send_write(conn, identity);
+	}
+	else
+		etcd_identity_close(identity);
+}
+
+static void
+on_write(Connection *conn, Identity *identity, const ZklEtcdHeard *heard)
+{
+	const EtcdTxnResponse *txn = etcd_txn_unpack(&conn->arena, heard->bytes, heard->len);
+	const EtcdKv *kv = txn != NULL ? etcd_only_kv(etcd_part_range(txn, 0)) : NULL;
+
+	identity->created = txn != NULL && txn->succeeded;
+	if (identity->created)
+		identity->revision = txn->header->revision;
+	else if (kv != NULL)
+		identity->revision = kv->create_revision;
+	if (identity->revision > 0)
+		send_keys(conn, identity);
+	else
+		etcd_identity_close(identity);
+}
+
+/* Continue a 64-bit FNV-1a hash. */
+static uint64_t
+add_to_checksum(uint64_t sum, const void *data, size_t len)
+{
+	for (size_t i = 0; i < len; i++)
+		sum = (sum ^ ((const uint8_t *) data)[i]) * UINT64_C(1099511628211);
+	return sum;
+}
+
+static void
+on_keys(Connection *conn, Identity *identity, const ZklEtcdHeard *heard)
+{
+	const EtcdTxnResponse *txn = etcd_txn_unpack(&conn->arena, heard->bytes, heard->len);
+	uint64_t	sum = add_to_checksum(UINT64_C(14695981039346656037), &identity->revision, sizeof(identity->revision));
+
+	for (size_t i = 0; txn != NULL && i < txn->n_responses; i++)
+	{
+		const EtcdRangeResponse *range = etcd_part_range(txn, i);
+
+		for (size_t k = 0; range != NULL && k < range->n_kvs; k++)
+		{
+			const EtcdKv *kv = range->kvs[k];
+
+			sum = add_to_checksum(sum, kv->key.data, kv->key.len);
+			sum = add_to_checksum(sum, &kv->create_revision, sizeof(kv->create_revision));
+			sum = add_to_checksum(sum, &kv->mod_revision, sizeof(kv->mod_revision));
+		}
+	}
+	if (txn != NULL)
+		identity->checksum = Max(sum, 1);
 	etcd_identity_close(identity);
 }
 
@@ -174,16 +291,21 @@ on_response(Connection *conn, Identity *identity, const ZklEtcdHeard *heard)
 {
 	bool		done = heard->outcome == ZKL_ETCD_DONE;
 
-	if (zkl_etcd_wants_token(heard->code, heard->text))
+	/* without a token, etcd takes the client certificate's name for the user */
+	if (zkl_etcd_wants_token(heard->code, heard->text) || zkl_etcd_is_denied(heard->code, heard->text))
 		send_login(conn, identity);
 	else if (done && identity->step == IDENTITY_LOGIN)
 		on_login(conn, identity, heard);
 	else if (done && identity->step == IDENTITY_READ)
 		on_read(conn, identity, heard);
+	else if (done && identity->step == IDENTITY_WRITE)
+		on_write(conn, identity, heard);
+	else if (done && identity->step == IDENTITY_KEYS)
+		on_keys(conn, identity, heard);
 	else if (done)
 	{
 		identity->tag = (uint64_t) identity->ttl;
-		etcd_identity_close(identity);
+		send_write(conn, identity);
 	}
 	else if (identity->step == IDENTITY_GRANT)
 		send_read(conn, identity);	/* usually: the lease exists already */

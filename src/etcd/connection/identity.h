@@ -20,6 +20,8 @@ typedef enum IdentityStep
 	IDENTITY_IDLE,				/* none yet: the tag may still be queried */
 	IDENTITY_GRANT,
 	IDENTITY_READ,
+	IDENTITY_WRITE,
+	IDENTITY_KEYS,
 	IDENTITY_LOGIN
 } IdentityStep;
 
@@ -36,6 +38,9 @@ typedef struct Identity
 	/* the results; 0 = not known */
 	uint64_t	cluster;
 	uint64_t	tag;
+	int64_t		revision;		/* of the check key */
+	bool		created;		/* its request has created that key */
+	uint64_t	checksum;		/* of that revision and the keys at it */
 } Identity;
 
 extern bool etcd_survey_ask(Connection *conn, ZklEtcdChannel *channel);

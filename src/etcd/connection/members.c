@@ -698,10 +698,13 @@ check_cluster(Connection *conn, ZklTime now)
 		case VERDICT_NO_CLUSTER:
 			/* a new connection waits here while surveys are repeated */
 			if (conn->link != LINK_IDENTIFYING)
-				lose_member(conn, SEVERAL_CLUSTERS, now);
+				lose_member(conn, conn->choice->diverged ? MEMBERS_DIVERGED : SEVERAL_CLUSTERS, now);
 			break;
 		case VERDICT_STRAY:
 			lose_member(conn, "the member belongs to another etcd cluster", now);
+			break;
+		case VERDICT_DIVERGED:
+			lose_member(conn, "the member has diverged from the majority", now);
 			break;
 	}
 }

@@ -4,11 +4,15 @@
  *	  Collects the votes of the members in zklock.hosts.
  *
  * The list may name members of different clusters, for example etcds that were each started
- * alone. A survey queries every address of every member in parallel, in two rounds (identity.c):
+ * alone. A survey queries every address of every member in parallel, in three rounds (identity.c):
  *
  * 1. All addresses report their cluster ID, within T/4.
  * 2. If an ID wins, its addresses report their tags, within another T/4 and the time for a
- *	  login. This round is skipped if the ID has only one address.
+ *	  login.
+ * 3. Each address with a tag reports its checksum, within another T/4. Only those with the
+ *	  winning tag are counted.
+ *
+ * The last two rounds are skipped if the ID has only one address.
  *
  * majority.c counts the votes of each round, and choice.c acts on the result.
  *
@@ -34,7 +38,8 @@ typedef enum Ballot
 {
 	BY_CLUSTER_ID,
 	BY_TAG,
-	BY_TAG_OR_UNTAGGED
+	BY_TAG_OR_UNTAGGED,
+	BY_CHECKSUM
 } Ballot;
 
 /* Returns a new survey, which the caller advances and frees. */
@@ -44,6 +49,7 @@ etcd_survey_start(Connection *conn, ZklTime now)
 	int			n = zkl_hosts_members(conn->target->hosts);
 	Survey	   *survey = etcd_alloc(conn->reporter, sizeof(Survey) + (size_t) n * ADDRESSES_MAX * sizeof(Identity));
 
+	survey->started = now;
 	survey->clusters_until = now + conn->stall;
 	survey->lease = etcd_random_id(conn->reporter);
 	survey->nmembers = n;
@@ -103,7 +109,10 @@ vote_of_address(const Survey *survey, const Identity *identity, Ballot ballot)
 {
 	ZklEtcdVote vote = {.kind = ZKL_ETCD_VOTE_CLUSTER, .firm = true};
 
-	vote.cluster = ballot == BY_CLUSTER_ID ? identity->cluster : identity->tag;
+	if (ballot == BY_CHECKSUM)
+		vote.cluster = identity->tag == survey->tag ? identity->checksum : 0;
+	else
+		vote.cluster = ballot == BY_CLUSTER_ID ? identity->cluster : identity->tag;
 	if (vote.cluster != 0)
 		return vote;
 	if (identity->step != IDENTITY_DONE)
@@ -179,13 +188,13 @@ query_tags(Connection *conn, Survey *survey, ZklTime now)
 		else
 		{
 			/* one address decides only when all others are silent */
-			identity->tag = 1;
+			identity->tag = identity->checksum = 1;
 			etcd_identity_close(identity);
 		}
 	}
 }
 
-/* Combine both rounds. */
+/* Combine the first two rounds. */
 static void
 conclude(Survey *survey)
 {
@@ -217,6 +226,26 @@ conclude(Survey *survey)
 	}
 }
 
+/*
+ * The first two rounds have a result. Two creations of the check key in one cluster mean that
+ * another client has deleted it in between, so the checksums differ without any divergence.
+ */
+static void
+compare_checksums(Survey *survey)
+{
+	int			creations = 0;
+
+	for (int k = 0; k < survey->n; k++)
+		creations += survey->identities[k].created && survey->identities[k].tag == survey->tag;
+	survey->key_deleted = creations > 1;
+	if (survey->by_checksum.kind != ZKL_ETCD_VOTE_PENDING)
+		return;
+	if (survey->tag == 0 || survey->key_deleted)
+		survey->by_checksum.kind = ZKL_ETCD_VOTE_SILENT;
+	else
+		survey->by_checksum = count_votes(survey, BY_CHECKSUM);
+}
+
 static ZklTime
 time_limit(const Connection *conn, const Survey *survey, const Identity *identity)
 {
@@ -224,7 +253,7 @@ time_limit(const Connection *conn, const Survey *survey, const Identity *identit
 		return INT64_MAX;
 	if (identity->step == IDENTITY_CLUSTER)
 		return survey->clusters_until;
-	return survey->tags_until + (identity->tried_login ? conn->timeout / 2 : 0);
+	return survey->tags_until + (identity->tag != 0 ? conn->stall : 0) + (identity->tried_login ? conn->timeout / 2 : 0);
 }
 
 /* Do what is due, and set the result as soon as the votes allow it. Returns true when all are in. */
@@ -250,6 +279,8 @@ etcd_survey_advance(Connection *conn, Survey *survey, ZklTime now)
 		query_tags(conn, survey, now);
 	if (survey->result.kind == ZKL_ETCD_VOTE_PENDING)
 		conclude(survey);
+	if (survey->result.kind != ZKL_ETCD_VOTE_PENDING)
+		compare_checksums(survey);
 	for (int k = 0; k < survey->n; k++)
 		complete &= survey->identities[k].step == IDENTITY_DONE;
 	return complete;

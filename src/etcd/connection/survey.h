@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * survey.h
- *	  The votes of the members in zklock.hosts. survey.c explains the two rounds.
+ *	  The votes of the members in zklock.hosts. survey.c explains the three rounds.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -16,9 +16,13 @@
 struct Survey
 {
 	ZklEtcdVote by_id;			/* the result of the first round */
-	ZklEtcdVote result;			/* of both; "cluster" is a cluster ID */
+	ZklEtcdVote result;			/* of the first two; "cluster" is a cluster ID */
 	uint64_t	tag;			/* of the result's addresses; 0 = none has one */
+	ZklEtcdVote by_checksum;	/* of the addresses with that tag; "cluster"
+								 * is a checksum. It is set last. */
+	bool		key_deleted;	/* the checksums cannot be compared */
 
+	ZklTime		started;
 	ZklTime		clusters_until;
 	ZklTime		tags_until;		/* 0 = the second round has not begun */
 	int64_t		lease;			/* see identity.c */
