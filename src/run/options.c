@@ -30,8 +30,10 @@ enum
 	OPTION_JOB
 };
 
-#define usage_error(...) \
-	(report(__VA_ARGS__), report_fatal(STATUS_USAGE, "try \"zklock-run --help\" for more information"))
+#define usage_error(...) (report(__VA_ARGS__), exit_with_advice())
+
+/* The command line has -h, which a user of psql takes for the host. */
+static bool has_help_option;
 
 static const char help[] =
 "zklock-run runs a command while it holds a zklock lock.\n"
@@ -76,6 +78,27 @@ static const char help[] =
 "  77   the role lacks a privilege\n"
 "  126  the command cannot be executed\n"
 "  127  the command was not found\n";
+
+static _Noreturn void
+exit_with_advice(void)
+{
+	if (has_help_option)
+		report("-h means --help; use --host to name the server");
+	report_fatal(STATUS_USAGE, "try \"zklock-run --help\" for more information");
+}
+
+/*
+ * Prints the help or the version, and exits. If the command line also names work, status 0 would
+ * tell the caller that the work was done.
+ */
+static _Noreturn void
+show_and_exit(int option, bool names_work)
+{
+	if (names_work)
+		usage_error("%s cannot be used with a name or a command", option == 'h' ? "--help" : "--version");
+	fputs(option == 'h' ? help : "zklock-run " ZKLOCK_VERSION "\n", stdout);
+	exit(0);
+}
 
 /* Returns the duration, or exits if it is malformed or out of range. */
 static ZklTime
@@ -246,6 +269,7 @@ options_parse(int argc, char **argv)
 	};
 	Options		options = {.timeout = WAIT_FOREVER, .grace = ZKL_MS(DEFAULT_GRACE_MS), .taken_status = -1};
 	bool		nonblock = false;
+	int			show = 0;		/* the first of -h and -V */
 	int			next = optind;
 	int			option;
 	int			error;
@@ -298,16 +322,18 @@ options_parse(int argc, char **argv)
 				report_quiet = true;
 				break;
 			case 'V':
-				puts("zklock-run " ZKLOCK_VERSION);
-				exit(0);
 			case 'h':
-				fputs(help, stdout);
-				exit(0);
+				has_help_option |= option == 'h';
+				if (show == 0)
+					show = option;
+				break;
 			default:
 				/* getopt_long() has reported it. */
-				report_fatal(STATUS_USAGE, "try \"zklock-run --help\" for more information");
+				exit_with_advice();
 		}
 	}
+	if (show != 0)
+		show_and_exit(show, optind < argc || options.job || options.command != NULL);
 	if (options.job && (nonblock || options.timeout != WAIT_FOREVER || options.taken_status >= 0))
 		usage_error("--job never waits for the lock, and cannot be used with --nonblock, --timeout or --conflict-exit-code");
 	if (nonblock && options.timeout != WAIT_FOREVER)
