@@ -6,6 +6,12 @@
  * All statements use the asynchronous API of libpq, because a server behind a
  * network partition never replies. At most one statement is in flight.
  *
+ * A pooler in transaction mode can send each statement to another backend, and
+ * those of several runs to the same one. A backend that has the lock grants it
+ * again, with the same token. So the statement that acquires the lock first
+ * tests that its backend does not hold it. The token then belongs to this run
+ * alone, and each later statement tests that its backend has that token.
+ *
  * Copyright (c) 2026, zklock developers
  *
  *-------------------------------------------------------------------------
@@ -19,10 +25,15 @@
 #include "run/report.h"
 #include "run/timing.h"
 
-/* $1 is the name. Exact argument types keep overloads from being chosen. */
-#define CALL_IS_HELD	"zk_lock_is_held($1::pg_catalog.text)"
-#define CALL_RELEASE	"zk_lock_release($1::pg_catalog.text, NULL::pg_catalog.text)"
-#define CALL_JOB_END(error) "zk_job_end($1::pg_catalog.text, " error "::pg_catalog.text)"
+/*
+ * $1 is the name. Exact argument types keep overloads from being chosen. The formats take the
+ * schema, and then the token.
+ */
+#define NAME			"$1::pg_catalog.text"
+#define IS_NOT_HELD		"NOT %s.zk_lock_is_held(" NAME ")"
+#define IS_OWN_GRANT	"%s.zk_fencing_token(" NAME ") OPERATOR(pg_catalog.=) '%" PRId64 "'::pg_catalog.int8"
+
+#define NOT_OWN_GRANT	"the backend does not have this run's grant: " POOLER_ADVICE
 
 /* Sends a statement with up to two parameters. A failure leaves no result. */
 static void
@@ -38,12 +49,35 @@ send_statement(Connection *connection, const char *sql, const char *first, const
 }
 
 void
-connection_send_call(Connection *connection, const char *verb, const char *call, const char *second)
+connection_send_call(Connection *connection, Condition condition, const char *verb, const char *function,
+					 const char *arguments, const char *second)
 {
-	char		sql[1024];
+	char		name[512] = NAME;
+	char		sql[2048];
 
-	snprintf(sql, sizeof(sql), "%s %s.%s", verb, connection->schema, call);
+	/* CALL has no WHERE clause, but each function refuses a null name. */
+	if (condition == IF_NOT_HELD)
+		snprintf(name, sizeof(name), "CASE WHEN " IS_NOT_HELD " THEN " NAME " END", connection->schema);
+	else if (condition == IF_OWN_GRANT)
+		snprintf(name, sizeof(name), "CASE WHEN " IS_OWN_GRANT " THEN " NAME " END", connection->schema, connection->token);
+	snprintf(sql, sizeof(sql), "%s %s.%s(%s, %s)", verb, connection->schema, function, name, arguments);
 	send_statement(connection, sql, connection->options->name, second);
+}
+
+bool
+connection_condition_failed(const Connection *connection)
+{
+	return connection_failed_with(connection, "22004");
+}
+
+/* The result is true or false, ZK001 after a loss or a lapse, or 55000 if the backend has no hold. */
+static void
+send_check(Connection *connection)
+{
+	char		sql[512];
+
+	snprintf(sql, sizeof(sql), "SELECT " IS_OWN_GRANT, connection->schema, connection->token);
+	send_statement(connection, sql, connection->options->name, NULL);
 }
 
 /* Processes the input that has arrived, without blocking. */
@@ -221,24 +255,10 @@ find_schema(Connection *connection)
 	return !connection->lacks_extension;
 }
 
-/* Holds stack, so a backend that has the lock would grant it a second time. */
-static bool
-refuse_shared_backend(Connection *connection)
-{
-	connection_send_call(connection, "SELECT", CALL_IS_HELD, NULL);
-	if (!connection_await(connection, zkl_now() + REPLY_TIMEOUT))
-		return false;
-	if (returned_true(connection))
-		report_fatal(STATUS_UNAVAILABLE,
-					 "the new connection already holds lock \"%s\": connect directly, or through a pooler in session mode",
-					 connection->options->name);
-	return true;
-}
-
 bool
 connection_prepare(Connection *connection, bool needs_notices)
 {
-	return configure_session(connection, needs_notices) && find_schema(connection) && refuse_shared_backend(connection);
+	return configure_session(connection, needs_notices) && find_schema(connection);
 }
 
 const char *
@@ -252,10 +272,12 @@ connection_check(Connection *connection)
 		return "the connection to the server was closed";
 	if (was_in_flight && !connection->in_flight)
 	{
-		if (!connection_succeeded(connection))
+		if (connection_failed_with(connection, "ZK001"))
+			return "the server no longer confirms it";
+		if (!connection_succeeded(connection) && !connection_failed_with(connection, "55000"))
 			return PQerrorMessage(connection->pg);
 		if (!returned_true(connection))
-			return "the server no longer confirms it";
+			return NOT_OWN_GRANT;
 		connection->confirmed_at = connection->sent_at;
 	}
 	if (connection->in_flight)
@@ -263,7 +285,7 @@ connection_check(Connection *connection)
 
 	if (zkl_now() >= time_of_check(connection->confirmed_at, grace))
 	{
-		connection_send_call(connection, "SELECT", CALL_IS_HELD, NULL);
+		send_check(connection);
 		if (!connection->in_flight)
 			return PQerrorMessage(connection->pg);
 	}
@@ -285,6 +307,14 @@ connection_next_event(const Connection *connection)
 	return connection->in_flight ? connection->sent_at + grace : time_of_check(connection->confirmed_at, grace);
 }
 
+static bool
+await_job_end(Connection *connection, Condition condition, const char *error, ZklTime until)
+{
+	connection_send_call(connection, condition, "SELECT", "zk_job_end",
+						 error != NULL ? "$2::pg_catalog.text" : "NULL::pg_catalog.text", error);
+	return connection_await(connection, until);
+}
+
 /* Ends the attempt. After ZK003 its result is unknown, and the call can be repeated. */
 static bool
 end_job(Connection *connection, const char *error)
@@ -294,21 +324,36 @@ end_job(Connection *connection, const char *error)
 
 	for (;;)
 	{
-		connection_send_call(connection, "SELECT", error != NULL ? CALL_JOB_END("$2") : CALL_JOB_END("NULL"), error);
-		if (connection_await(connection, until))
+		if (await_job_end(connection, IF_OWN_GRANT, error, until))
 			return true;
 		if (!connection_failed_with(connection, "ZK003") || zkl_now() >= until)
 			break;
 		(void) poll(NULL, 0, poll_timeout(until));
 	}
 
+	/*
+	 * After a loss, the server accepts only a plain call. That one might
+	 * reach another run's attempt, so it must not report a success.
+	 */
+	if (connection_failed_with(connection, "ZK001") &&
+		await_job_end(connection, IF_ANY_BACKEND, error != NULL ? error : "the lock could not be confirmed", until))
+		return false;
+
 	/* The detail of a loss names its cause, such as the job's timeout. */
 	cause = connection_failed_with(connection, "ZK001") ? PQresultErrorField(connection->result, PG_DIAG_MESSAGE_DETAIL) : NULL;
 	if (cause != NULL)
 		report("the attempt at job \"%s\" has failed, because its lock is lost. %s", connection->options->name, cause);
 	else
-		report("could not end job \"%s\": %s", connection->options->name, connection_error(connection));
+		report("could not end job \"%s\": %s", connection->options->name,
+			   connection_condition_failed(connection) ? NOT_OWN_GRANT : connection_error(connection));
 	return false;
+}
+
+static bool
+await_release(Connection *connection, Condition condition, ZklTime until)
+{
+	connection_send_call(connection, condition, "SELECT", "zk_lock_release", "NULL::pg_catalog.text", NULL);
+	return connection_await(connection, until) && returned_true(connection);
 }
 
 bool
@@ -323,9 +368,14 @@ connection_close(Connection *connection, const char *error)
 		held = PQstatus(connection->pg) == CONNECTION_OK && end_job(connection, error);
 	else if (!connection->in_flight)
 	{
-		/* After a loss, the server's warning gives the cause. */
-		connection_send_call(connection, "SELECT", CALL_RELEASE, NULL);
-		held = connection_await(connection, until) && returned_true(connection);
+		held = await_release(connection, IF_OWN_GRANT, until);
+
+		/*
+		 * After a loss, the server accepts only a plain call, and its warning
+		 * gives the cause.
+		 */
+		if (connection_failed_with(connection, "ZK001"))
+			(void) await_release(connection, IF_ANY_BACKEND, until);
 	}
 	connection_free(connection);
 	return held;

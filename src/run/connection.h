@@ -20,12 +20,23 @@
 /* How long a statement may take beyond its own timeout. Checks have other limits. */
 #define REPLY_TIMEOUT	ZKL_MS(10000)
 
+#define POOLER_ADVICE	"connect directly, or through a pooler in session mode"
+
+/* What must be true of the backend for a call to be made. See connection.c. */
+typedef enum Condition
+{
+	IF_ANY_BACKEND,
+	IF_NOT_HELD,				/* it does not hold the lock */
+	IF_OWN_GRANT				/* it holds the lock with this run's token */
+} Condition;
+
 typedef struct Connection
 {
 	const Options *options;
 	PGconn	   *pg;
 	char		schema[256];	/* of the extension, quoted */
 	bool		lacks_extension;
+	int64_t		token;			/* of this run's grant; 0 until then */
 	bool		in_flight;		/* a statement has not completed */
 	PGresult   *result;			/* of the last statement, or NULL */
 	ZklTime		sent_at;		/* of the last statement */
@@ -43,14 +54,20 @@ extern Connection *connection_open(const Options *options, Hosts *hosts, char *e
 extern void connection_free(Connection *connection);
 
 /*
- * Prepares the session. Returns false if a statement fails or the database lacks the extension, and
- * exits if the backend is shared.
+ * Prepares the session. Returns false if a statement fails or the database lacks the extension.
  * "needs_notices" overrides the role's client_min_messages.
  */
 extern bool connection_prepare(Connection *connection, bool needs_notices);
 
-/* Sends "verb schema.call". $1 is the lock's name, and $2 is "second" unless that is NULL. */
-extern void connection_send_call(Connection *connection, const char *verb, const char *call, const char *second);
+/*
+ * Sends "verb schema.function(name, arguments)", which fails unless the condition is true. In
+ * "arguments", $2 is "second" unless that is NULL.
+ */
+extern void connection_send_call(Connection *connection, Condition condition, const char *verb, const char *function,
+								 const char *arguments, const char *second);
+
+/* Whether the last call has failed because its condition was false. */
+extern bool connection_condition_failed(const Connection *connection);
 
 /* Waits for the statement in flight, and returns whether it succeeded. */
 extern bool connection_await(Connection *connection, ZklTime until);

@@ -24,11 +24,9 @@
 
 #define ROUND_PAUSE		ZKL_MS(1000)
 
-/* $1 is the name. Exact argument types keep overloads from being chosen. */
-#define CALL_TRY		"zk_lock_try_acquire($1::pg_catalog.text, 'exclusive'::pg_catalog.text)"
-#define CALL_WAIT(timeout) \
-	"zk_lock_wait($1::pg_catalog.text, 'exclusive'::pg_catalog.text, " timeout "::pg_catalog.interval, NULL::pg_catalog.int8)"
-#define CALL_JOB_BEGIN	"zk_job_begin($1::pg_catalog.text, $2::pg_catalog.text)"
+/* The arguments after the name. Exact types keep overloads from being chosen. */
+#define EXCLUSIVE		"'exclusive'::pg_catalog.text"
+#define WAIT_ARGUMENTS(timeout) EXCLUSIVE ", " timeout "::pg_catalog.interval, NULL::pg_catalog.int8"
 
 /* JSON has the format of ISO 8601, whatever DateStyle says. */
 #define SELECT_JOB \
@@ -74,6 +72,11 @@ fail(const Connection *connection)
 {
 	char		text[PIPE_BUF];
 
+	if (connection_condition_failed(connection))
+	{
+		report("the new connection already holds lock \"%s\": " POOLER_ADVICE, connection->options->name);
+		close_and_exit(connection, STATUS_UNAVAILABLE);
+	}
 	describe_failure(connection, text, sizeof(text));
 	if (connection_failed_with(connection, "55P03") && !connection->options->job)
 	{
@@ -97,7 +100,7 @@ fail(const Connection *connection)
 static bool
 try_lock(Connection *connection)
 {
-	connection_send_call(connection, "SELECT", CALL_TRY, NULL);
+	connection_send_call(connection, IF_NOT_HELD, "SELECT", "zk_lock_try_acquire", EXCLUSIVE, NULL);
 	return connection_await(connection, zkl_now() + REPLY_TIMEOUT);
 }
 
@@ -111,11 +114,11 @@ wait_for_lock(const Request *request, Connection *connection)
 	/* The procedure sends a notice only when the server has no lease. */
 	connection->ends_at_notice = request->hosts.count > 1;
 	if (request->deadline == TIME_NEVER)
-		connection_send_call(connection, "CALL", CALL_WAIT("NULL"), NULL);
+		connection_send_call(connection, IF_NOT_HELD, "CALL", "zk_lock_wait", WAIT_ARGUMENTS("NULL"), NULL);
 	else
 	{
 		snprintf(interval, sizeof(interval), "%" PRId64 " ms", left < 1000 ? 1 : left / 1000);
-		connection_send_call(connection, "CALL", CALL_WAIT("$2"), interval);
+		connection_send_call(connection, IF_NOT_HELD, "CALL", "zk_lock_wait", WAIT_ARGUMENTS("$2"), interval);
 	}
 	(void) connection_await(connection, request->deadline == TIME_NEVER ? TIME_NEVER : zkl_now() + (left > 0 ? left : 0) + REPLY_TIMEOUT);
 	connection->ends_at_notice = false;
@@ -171,7 +174,8 @@ begin_job(Connection *connection)
 	char		host[HOST_NAME_MAX + 1] = "";
 
 	(void) gethostname(host, sizeof(host) - 1);
-	connection_send_call(connection, SELECT_JOB, CALL_JOB_BEGIN, host[0] != '\0' ? host : "zklock-run");
+	connection_send_call(connection, IF_NOT_HELD, SELECT_JOB, "zk_job_begin", "$2::pg_catalog.text",
+						 host[0] != '\0' ? host : "zklock-run");
 	if (!connection_await(connection, zkl_now() + REPLY_TIMEOUT) || is_standby(connection))
 		return false;
 	if (strcmp(PQgetvalue(connection->result, 0, 1), "started") != 0)
@@ -267,6 +271,7 @@ request_lock(const Options *options)
 	}
 	hosts_free(&request.hosts);
 	export_column(connection, "ZKLOCK_TOKEN", 0);
+	connection->token = strtoll(PQgetvalue(connection->result, 0, 0), NULL, 10);
 
 	/*
 	 * This only schedules the first check. The command starts after a check

@@ -3,10 +3,11 @@
  * timing.h
  *	  The schedule that keeps two commands of zklock-run from overlapping.
  *
- * A "check" is a call of zk_lock_is_held. The lock is "confirmed at" the time
- * when the last successful check was sent. No other client was granted the
- * lock before that time. A successor waits one grace period after its grant,
- * so the command must have ended one grace period after the confirmation.
+ * A "check" is a call of zk_fencing_token that must return this run's token.
+ * The lock is "confirmed at" the time when the last successful check was sent.
+ * No other client was granted the lock before that time. A successor waits one
+ * grace period after its grant, so the command must have ended one grace
+ * period after the confirmation.
  *
  * The two machines share no clock. The last fifth of the grace period covers
  * the difference of their clock rates and the time that SIGKILL takes.

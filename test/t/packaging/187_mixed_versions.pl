@@ -10,6 +10,7 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
 use ZkRelease;
+use ZkRun;
 use ZkTest;
 
 my $sources = ($ENV{ZKLOCK_WORK} // '') . '/other';
@@ -17,7 +18,8 @@ plan skip_all => 'test/long/releases runs this file with the old sources' if gre
 
 my $zk = coordinator(tick => 500)->start;
 my $conf = 'deadlock_timeout = 300ms';
-my $new = zk_server('new', $zk, conf => $conf);
+# With two addresses, a current server keeps check keys in etcd.
+my $new = zk_server('new', $zk, conf => $conf, on_etcd() ? (hosts => $zk->hosts(1, 1)) : ());
 
 sub wait_for_queue
 {
@@ -87,6 +89,25 @@ sub check_deadlock
 	return;
 }
 
+# The current zklock-run on an old server, with a lock that is kept and one that is lost.
+sub check_run
+{
+	my ($release, $old) = @_;
+	my @kinds = ([], ZkRelease::version_of($release) ge '1.2' ? ['--job'] : ());
+	foreach my $kind (@kinds)
+	{
+		my $name = "run/$release" . @$kind;
+		sql($old, "SELECT zk_job_schedule('$name/$_', '1 day', first_at => now() - interval '1 h')") foreach @$kind ? qw(kept lost) : ();
+		my $kept = ZkRun->start($old, qw(-g 4s), @$kind, "$name/kept", qw(-- echo ran));
+		my $lost = ZkRun->start($old, qw(-g 4s), @$kind, "$name/lost", '--', 'sh', '-c', 'echo started; exec sleep 600');
+		is($kept->status . ' ' . $kept->stdout, "0 ran\n", "$release: zklock-run @$kind") or diag $kept->stderr;
+		$lost->await(stdout => qr/(started)/);
+		lose($zk, "$name/lost");
+		is($lost->status, 70, "$release: zklock-run @$kind notices a loss") or diag $lost->stderr;
+	}
+	return;
+}
+
 foreach my $release (@ZkRelease::RELEASES)
 {
 	# The first release has no etcd, no ticks and no deadlock detection.
@@ -118,6 +139,14 @@ foreach my $release (@ZkRelease::RELEASES)
 		check_locks($name, @session{@$pair}, $pair->[0]);
 		check_ticks($name, @session{@$pair}) unless $early;
 		check_deadlock($name, @session{@$pair}, $early ? '55P03' : '40P01');
+	}
+
+	check_run($release, $old);
+	if (on_etcd())
+	{
+		ok(scalar $zk->lsr(ROOT . '/.zklock/checks'), "$release: there are check keys");
+		is(sql($old, 'SELECT trouble FROM zk_session'), '', "$release: they cause no trouble");
+		is(sql($old, q{SELECT count(*) FROM zk_cluster_locks() WHERE name LIKE '%check%'}), 0, "$release: and are not listed") unless $first_version;
 	}
 
 	# The documented exception: the old server drops a wait record that has a name of nine components.
