@@ -83,6 +83,15 @@ zkl_row_put_interval(ZklRow *row, ZklTime time)
 	zkl_row_put(row, IntervalPGetDatum(interval));
 }
 
+void
+zkl_row_put_instant(ZklRow *row, TimestampTz instant)
+{
+	if (TIMESTAMP_NOT_FINITE(instant))
+		zkl_row_put_null(row);
+	else
+		zkl_row_put(row, TimestampTzGetDatum(instant));
+}
+
 /* A time of the lease's clock as one of the wall clock, as that stands now. */
 void
 zkl_row_put_time(ZklRow *row, ZklTime time)

@@ -10,6 +10,7 @@
 #ifndef ZKL_ROW_H
 #define ZKL_ROW_H
 
+#include "datatype/timestamp.h"
 #include "fmgr.h"
 
 #include "common/clock.h"
@@ -41,6 +42,9 @@ extern void zkl_row_put_counter(ZklRow *row, pg_atomic_uint64 *counter);
 /* Of what may have no bounds with this coordinator: -1 is null. */
 extern void zkl_row_put_size(ZklRow *row, pg_atomic_uint64 *size);
 extern void zkl_row_put_interval(ZklRow *row, ZklTime time);
+
+/* An infinite one is null. */
+extern void zkl_row_put_instant(ZklRow *row, TimestampTz instant);
 
 /* A time of the lease's clock as one of the wall clock, as that stands now; 0 is null. */
 extern void zkl_row_put_time(ZklRow *row, ZklTime time);
