@@ -1,18 +1,19 @@
 # Stored jobs under the random faults of ZkFaults, while operators change them. Three servers have
-# clocks that are 5 s apart, and the third one runs version 1.2 if its sources are there.
+# clocks that are 5 s apart, and the third one runs an older release if its sources are there.
 #
 # Two jobs get random schedules, modes and skips, and are unscheduled and scheduled again. No tick may
 # start again because of that. Three others keep their mode, get added ticks, and have a retry delay
 # and a limit. Their command always fails for some ticks. Each mode must keep its promise.
 #
 # JOBS_SECONDS (default 60) is the duration of the faults, and JOBS_SEED chooses them. test/long/jobs
-# runs this file with the old sources.
+# runs this file with the old sources. JOBS_RELEASE is their commit, by default the latest release.
 #
 # Tier: long.
 
 use strict;
 use warnings;
 
+use PostgreSQL::Test::Utils qw(slurp_file);
 use Test::More;
 use Time::HiRes qw(time sleep);
 use ZkFaults;
@@ -27,7 +28,8 @@ use constant { PERIOD => 4, MAX_ATTEMPTS => 3 };
 
 my $seconds = $ENV{JOBS_SECONDS} // 60;
 my $seed = $ENV{JOBS_SEED} // 1;
-my $sources = ($ENV{ZKLOCK_WORK} // '') . '/other/efe5f75';
+my $commit = $ENV{JOBS_RELEASE} // (slurp_file('test/released/commits') =~ /^(\w+) /mg)[-1];
+my $sources = ($ENV{ZKLOCK_WORK} // '') . "/other/$commit";
 my $release = -d $sources ? ZkRelease->new->install_from($sources) : undef;
 srand $seed;
 
