@@ -42,7 +42,7 @@ poll_until(sub { -S "$dir/.s.PGSQL.$port" }) // die slurp_file("$dir/log");
 
 my $pool = "host=$dir port=$port user=$user dbname=postgres";
 sub connstr { return $pool; }
-my $client = ZkTest::Session->new(bless {});
+my $client = ZkTest::Session->new(bless {}, __PACKAGE__);
 
 sub run { my (@arguments) = @_; return ZkRun->start($node, '-d', $pool, @arguments); }
 
