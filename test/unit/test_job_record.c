@@ -74,7 +74,8 @@ test_longest(void)
 		.mode = ZKL_JOB_NO_RETRY, .max_delay = INT64_MAX, .timeout = INT64_MAX, .first_at = far, .skipped_to = far,
 		.paused = true, .last_tick = far, .token = INT64_MAX, .tick = far, .started_at = far, .unreported = true,
 		.duration = INT64_MAX, .failures = INT64_MAX, .error_token = INT64_MAX, .error_at = far,
-		.turns = {.n = ZKL_TURNS_CALLERS, .deadline = far, .tick = far}, .extra = NONE, .tried_tick = NONE, .found_dead_at = NONE
+		.turns = {.n = ZKL_TURNS_CALLERS, .deadline = far, .tick = far}, .extra = NONE, .tried_tick = NONE, .found_dead_at = NONE,
+		.floor = NONE, .attempt_timeout = INT64_MAX
 	};
 	char		text[ZKL_RECORD_SIZE];
 	size_t		len;
@@ -91,11 +92,12 @@ test_longest(void)
 	CHECK_STR(rewritten(text), text, "and is not cut again");
 
 	record.mode = ZKL_JOB_TARGET;
-	record.extra = record.tried_tick = record.found_dead_at = far;
+	record.extra = record.tried_tick = record.found_dead_at = record.floor = far;
+	record.attempt_timeout = 1;
 	record.retry_delay = record.max_attempts = record.tried = record.owner = INT64_MAX;
 	len = zkl_record_write(&record, text);
 	CHECK(len < ZKL_RECORD_SIZE && len == strlen(text) && read_text(text, &record) && record.extra == far,
-		  "with the keys of 1.3 it still fits, and keeps an added tick");
+		  "with the later keys it still fits, and keeps an added tick");
 }
 
 static int64_t
@@ -238,7 +240,8 @@ static void
 test_retry_settings(void)
 {
 	static const char usual[] =
-		"{\"mode\":\"retry\",\"extra\":1796076000000000,\"delay\":300000000,\"tries\":5,\"n\":2,\"of\":1796076000000001}";
+		"{\"mode\":\"retry\",\"schedule\":\"@daily\",\"zone\":\"UTC\",\"skipped\":1796076000000000,"
+		"\"extra\":1796076000000000,\"delay\":300000000,\"tries\":5,\"n\":2,\"of\":1796076000000001}";
 	ZklRecord	record;
 
 	CHECK_STR(rewritten(usual), usual, "the keys of 1.3 are read and written");
@@ -287,6 +290,23 @@ test_added_tick(void)
 	CHECK(record.extra == NONE && strstr(record.error, "added tick") != NULL, "a later tick of version 1.2 leaves a text");
 }
 
+/* An older server changes the record without knowing these keys. */
+static void
+test_later_keys(void)
+{
+#define RUNNING	"{\"mode\":\"retry\",\"schedule\":\"1 hour\",\"zone\":\"UTC\",\"timeout\":5,\"token\":8,\"tick\":1,\"started\":1,\"open\":true"
+	static const char *const invalid[] = {"8", "\"8\"", "\"8:\"", "\":1\"", "\"0:1\"", "\"8:-1\"", "\"8:1:1\"", "\"8:9000000000000000000\""};
+	ZklRecord	record;
+
+	CHECK_STR(rewritten(RUNNING ",\"floor\":1,\"limit\":\"8:0\"}"), RUNNING ",\"floor\":1,\"limit\":\"8:0\"}", "the keys of 1.4 are read and written");
+	CHECK(read_text(RUNNING ",\"limit\":\"8:3\"}", &record) && record.attempt_timeout == 3, "an attempt has its own timeout");
+	CHECK(read_text(RUNNING ",\"limit\":\"7:3\"}", &record) && record.attempt_timeout == 5, "but not that of an earlier one");
+	CHECK(read_text(RUNNING "}", &record) && record.attempt_timeout == 5, "by default it has the job's");
+	CHECK(read_text(RUNNING ",\"skipped\":2,\"extra\":1}", &record) && record.extra == NONE, "a later skip has canceled an added tick");
+	for (size_t i = 0; i < sizeof(invalid) / sizeof(*invalid); i++)
+		CHECK(!read_text(zkl_status_format(RUNNING ",\"limit\":%s}", invalid[i]), &record), "the limit %s is refused", invalid[i]);
+}
+
 int
 main(void)
 {
@@ -297,5 +317,6 @@ main(void)
 	test_notes();
 	test_retry_settings();
 	test_added_tick();
+	test_later_keys();
 	return check_done();
 }

@@ -72,7 +72,7 @@ read_progress(ZklAttempt *attempt, ZklReading reading)
 
 	progress->last = progress->unfinished = DT_NOBEGIN;
 	if (call->has_target)
-		(void) zkl_target_last_tick(attempt->target, attempt->name, &progress->last);
+		call->has_row = zkl_target_last_tick(attempt->target, attempt->name, &progress->last);
 	else
 		zkl_tick_progress(attempt->store.name, reading == ZKL_READING_STALE, &progress->last, &progress->unfinished);
 	progress->has_last = progress->last != DT_NOBEGIN;
@@ -102,8 +102,16 @@ read_facts(ZklAttempt *attempt, ZklReading reading)
 				 call->has_target ? errhint("Omit the argument \"target\", or change the mode with zk_job_schedule.") :
 				 errhint("Change the argument \"retry\", or call zk_job_run_due.")));
 	call->now = GetCurrentTimestamp();
-	if (zkl_call_needs_progress(call, record))
-		read_progress(attempt, reading);
+	if (!zkl_call_needs_progress(call, record))
+		return;
+	read_progress(attempt, reading);
+	if (zkl_call_needs_claimed(call, record))
+	{
+		TimestampTz last;
+
+		zkl_tick_progress(attempt->store.name, false, &last, &call->claimed);
+		call->claimed = Max(call->claimed, last);
+	}
 }
 
 /* Logs a tick that max_attempts has skipped. */
@@ -123,10 +131,19 @@ raise_verdict(ZklAttempt *attempt)
 {
 	const ZklCall *call = &attempt->call;
 
+	if (call->error == ZKL_CALL_NO_ROW)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("the target of job \"%s\" has no row for the job, which has finished ticks", attempt->name),
+				 errdetail("The target may have the work of tick %s, which would run again.", timestamptz_to_str(call->plan.tick)),
+				 errhint("If this is the right target and it has all work, run SELECT zk_fence_once_reset(%s, '%s') there. "
+						 "Otherwise specify the last tick whose work it has, or NULL for none.",
+						 quote_literal_cstr(attempt->name), timestamptz_to_str(attempt->store.record.last_tick))));
 	if (call->lacked != DT_NOBEGIN && !attempt->warned_of_lack)
 		ereport(WARNING,
 				(errmsg("the target of job \"%s\" lacks the finished tick %s", attempt->name, timestamptz_to_str(call->lacked)),
-				 errdetail("The open ticks that it lacks run again."),
+				 call->unmarked ? errdetail("It has no row for the job.") :
+				 errdetail("The open ticks that it lacks run again, unless they are skipped."),
 				 errhint("Unless the ticks were reset on purpose, check that all servers have the same target, and that it has not lost data.")));
 	attempt->warned_of_lack = call->lacked != DT_NOBEGIN;
 	if (call->error == ZKL_CALL_OFF_SCHEDULE)
@@ -239,12 +256,12 @@ zkl_attempt_start(ZklAttempt *attempt)
 	{
 		zkl_store_read(store);
 
-		/* This also covers a target that hangs while the progress is read. */
-		zkl_entry_limit_time(zkl_attempt_hold(attempt)->entryno, attempt->started_at, store->record.timeout);
-
 		/* The last write may have succeeded, and been followed by another. */
 		if (call->started && store->record.token == call->token)
 			break;
+
+		/* This also covers a target that hangs while the progress is read. */
+		zkl_entry_limit_time(zkl_attempt_hold(attempt)->entryno, attempt->started_at, store->record.timeout);
 		call->started = false;
 		read_facts(attempt, reading);
 		reading = ZKL_READING_SAME_SNAPSHOT;

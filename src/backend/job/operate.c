@@ -305,6 +305,11 @@ zkl_job_unschedule(PG_FUNCTION_ARGS)
 	if (op->change.added != DT_NOBEGIN)
 		ereport(WARNING,
 				(errmsg("job \"%s\" gives up its added tick %s", op->job, timestamptz_to_str(op->change.added))));
+	if (op->change.given_up != DT_NOBEGIN)
+		ereport(WARNING,
+				(errmsg("job \"%s\" gives up ticks that are due and not done", op->job),
+				 errdetail("The first of them is %s.", timestamptz_to_str(op->change.given_up)),
+				 errhint("A new schedule runs those that are open only if its first_at is not after them.")));
 	PG_RETURN_BOOL(was_scheduled);
 }
 

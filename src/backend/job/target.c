@@ -151,10 +151,8 @@ zkl_target_last_tick(Oid target, const char *resource, TimestampTz *tick)
 	char	   *sql = psprintf("SELECT tick FROM ONLY %s WHERE resource OPERATOR(pg_catalog.=) $1", checked_name(target));
 	Datum		value;
 
-	if (!query_value(target, sql, resource, 0, NULL, &value))
-		return false;
-	*tick = DatumGetTimestampTz(value);
-	return true;
+	*tick = query_value(target, sql, resource, 0, NULL, &value) ? DatumGetTimestampTz(value) : DT_NOBEGIN;
+	return SPI_processed > 0;
 }
 
 /* Inserts "row", a column list and its VALUES. Returns the column "passed". */

@@ -18,7 +18,7 @@
 /* Locks the foreign table. Raises 42809 unless postgres_fdw has imported it from zk_fence_remote. */
 extern void zkl_target_check(Oid target);
 
-/* Returns false if no tick is recorded. This fixes the snapshot of the remote transaction. */
+/* Sets *tick, to DT_NOBEGIN if there is none. Returns false if there is no row. This fixes the remote snapshot. */
 extern bool zkl_target_last_tick(Oid target, const char *resource, TimestampTz *tick);
 
 /*

@@ -96,7 +96,8 @@ edit_record(record_path('skipped'), 'skipped', 86400);
 like(job($node_b, 'skipped', 'state, last_error'), qr/^failing\|ticks are skipped up to a future time.*zk_job_skip/, 'a skip in the future');
 $expected{$_} = 'ZklockJobFailing' foreach qw(future skipped);
 
-# Server b has a copy of the target.
+# Server b has a copy of the target, which ends before the first tick.
+sql($ledger, "SELECT zk_fence_once_reset('$_', '@{[ tick(-1) ]}')", 'copy') foreach qw(twice stuck);
 sql($node_b, q{ALTER SERVER ledger OPTIONS (SET dbname 'copy')});
 my $lack = qr/WARNING:  01000: the target of job "\w+" lacks the finished tick/;
 sql($node_a, schedule_hourly($_, q{mode => 'target'}, $catch_up)) foreach qw(twice stuck);

@@ -116,7 +116,10 @@ zkl_calendar_number(const ZklCalendar *calendar, int64_t instant)
 {
 	int64_t		at_or_before = -1;
 	int64_t		after = highest_number(calendar->pattern.every) + 1;
+	int64_t		first = zkl_calendar_tick(calendar, 0);
 
+	if (calendar->pattern.every.elapsed > 0 && instant < ZKL_CALENDAR_END - MAX_SHIFT)
+		return instant < first ? -1 : (instant - first) / calendar->pattern.every.elapsed;
 	while (after - at_or_before > 1)
 	{
 		int64_t		middle = at_or_before + (after - at_or_before) / 2;

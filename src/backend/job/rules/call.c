@@ -11,6 +11,8 @@
 
 #include <string.h>
 
+#define NO_ROW_TEXT	" and has no row for the job; record its last tick there with zk_fence_once_reset"
+
 void
 zkl_call_init(ZklCall *call, ZklShowInstant show)
 {
@@ -68,13 +70,25 @@ plan_within_stored(ZklCall *call, const ZklRecord *record)
 	return false;
 }
 
-/* Corrects the record by the progress. */
+/* A change of mode skips the ticks of the old one. */
+bool
+zkl_call_needs_claimed(const ZklCall *call, const ZklRecord *record)
+{
+	return call->has_target && zkl_status_target_lacks(record, call->progress.last) && record->last_tick <= zkl_status_excluded(record);
+}
+
+/* Corrects the record by the progress. A target without a row says nothing about its work. */
 static void
 apply_progress(ZklCall *call, ZklRecord *record)
 {
 	uint32_t	caller = zkl_turns_caller(call->caller);
+	bool		of_other_mode = zkl_call_needs_claimed(call, record) && record->last_tick <= call->claimed;
+	bool		lacks = call->has_target && zkl_status_target_lacks(record, call->progress.last) && !of_other_mode;
 
-	if (call->has_target && zkl_status_target_lacks(record, call->progress.last))
+	call->unmarked = lacks && !call->has_row && (call->unmarked || call->reading != ZKL_READING_SAME_SNAPSHOT);
+	if (lacks && !call->has_row)
+		return;
+	if (lacks)
 	{
 		if (call->reading == ZKL_READING_CURRENT)
 			call->lacked = record->last_tick;
@@ -107,6 +121,24 @@ note_missed_tick(const ZklCall *call, ZklRecord *record)
 						call->now);
 }
 
+/*
+ * A target without a row for the job may have the work of the finished ticks, so none of them may run.
+ * An idle call says so only once.
+ */
+static bool
+may_run_unmarked(ZklCall *call, ZklRecord *record, bool runs)
+{
+	if (!runs && record->error_at > record->started_at && strstr(record->error, NO_ROW_TEXT) != NULL)
+		return false;
+	if (call->reading == ZKL_READING_CURRENT)
+		call->lacked = record->last_tick;
+	zkl_status_note_lack(record, zkl_turns_caller(call->caller),
+						 zkl_status_format("%s: " ZKL_LACK_TEXT NO_ROW_TEXT, call->caller, call->show(record->last_tick)), call->now);
+	if (runs && call->plan.tick <= record->last_tick)
+		call->error = ZKL_CALL_NO_ROW;
+	return runs && call->error == ZKL_CALL_OK;
+}
+
 /* Returns true if a tick may run. */
 static bool
 choose_tick(ZklCall *call, ZklRecord *record)
@@ -123,6 +155,8 @@ choose_tick(ZklCall *call, ZklRecord *record)
 		return false;
 	}
 	runs = scheduled && !call->uses_stored ? plan_within_stored(call, record) : make_plan(call, record, record->skipped_to);
+	if (call->unmarked)
+		runs = may_run_unmarked(call, record, runs);
 	if (call->plan.verdict == ZKL_VERDICT_TOO_LATE)
 		note_missed_tick(call, record);
 
@@ -168,20 +202,29 @@ has_turn(ZklCall *call, ZklRecord *record)
 }
 
 /*
+ * A failed tick is over at once in mode "no retry", and at max_attempts. The other callers then find
+ * nothing due, so they must begin to wait without an open tick.
+ */
+static void
+wait_for_later_tick(const ZklCall *call, ZklRecord *record)
+{
+	bool		loses_ticks = record->mode == ZKL_JOB_NO_RETRY || record->max_attempts > 0;
+	bool		may_fail = record->failures > 0 || (record->unreported && record->mode == ZKL_JOB_NO_RETRY);
+
+	if (loses_ticks && may_fail && zkl_record_is_scheduled(record) && !record->paused && call->error == ZKL_CALL_OK)
+		wait_behind_attempt(call, record);
+}
+
+/*
  * A caller yields without the lock, which it would keep from the waiting one. But only the lock
  * tells whether an unreported attempt has ended.
- *
- * In mode "no retry", a tick is over as soon as it starts. The other callers find nothing due, so
- * they must begin to wait without an open tick.
  */
 bool
 zkl_call_before_lock(ZklCall *call, ZklRecord *record)
 {
 	if (choose_tick(call, record))
 		return record->unreported || has_turn(call, record);
-	if (zkl_record_is_scheduled(record) && record->mode == ZKL_JOB_NO_RETRY && !record->paused &&
-		(record->unreported || record->failures > 0) && call->error != ZKL_CALL_FOREIGN_TICK)
-		wait_behind_attempt(call, record);
+	wait_for_later_tick(call, record);
 	return false;
 }
 
@@ -211,7 +254,9 @@ zkl_call_under_lock(ZklCall *call, ZklRecord *record)
 		call->limited = record->tick;
 		return false;
 	}
-	if (runs && has_turn(call, record))
+	if (!runs)
+		wait_for_later_tick(call, record);
+	else if (has_turn(call, record))
 	{
 		ZklTurnCall turn = turn_call(call, record);
 

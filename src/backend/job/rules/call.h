@@ -28,7 +28,8 @@ typedef enum ZklCallError
 {
 	ZKL_CALL_OK,
 	ZKL_CALL_OFF_SCHEDULE,		/* the last tick is not in the schedule */
-	ZKL_CALL_FOREIGN_TICK		/* the stored schedule lacks the plan's tick */
+	ZKL_CALL_FOREIGN_TICK,		/* the stored schedule lacks the plan's tick */
+	ZKL_CALL_NO_ROW				/* the target would take a finished tick */
 } ZklCallError;
 
 typedef struct ZklCall
@@ -48,6 +49,8 @@ typedef struct ZklCall
 	ZklCalendar stored;			/* if the job has a schedule */
 	ZklReading	reading;
 	ZklProgress progress;
+	bool		has_row;		/* the target has one for the job */
+	int64_t		claimed;		/* if needed: the tick record's latest tick */
 	int64_t		now;
 
 	/* The verdict. */
@@ -56,6 +59,7 @@ typedef struct ZklCall
 	ZklCallError error;
 	bool		started;		/* and has not ended */
 	int64_t		lacked;			/* a finished tick that the target lacks */
+	bool		unmarked;		/* it lacks one, and has no row */
 	int64_t		limited;		/* a tick that max_attempts has skipped */
 } ZklCall;
 
@@ -77,6 +81,9 @@ zkl_call_needs_progress(const ZklCall *call, const ZklRecord *record)
 {
 	return !record->paused || !call->has_target;
 }
+
+/* After the progress was read: can the last tick that the target lacks be one of an earlier mode? */
+extern bool zkl_call_needs_claimed(const ZklCall *call, const ZklRecord *record);
 
 /* For a call that has its calendar: does the progress show that it need not read the job record? */
 extern bool zkl_call_is_idle(ZklCall *call, const ZklRecord *record);

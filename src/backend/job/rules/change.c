@@ -34,9 +34,13 @@ refresh(const ZklChange *change, ZklRecord *record)
 
 /* Returns the instant after which the ticks are neither over nor skipped. */
 static int64_t
-position(const ZklRecord *record)
+position(const ZklChange *change, const ZklRecord *record)
 {
-	return zkl_later(zkl_status_position(record), record->mode == ZKL_JOB_NO_RETRY ? record->tick : NONE);
+	int64_t		last = record->mode == ZKL_JOB_TARGET ? record->last_tick : change->last;
+
+	if (record->mode == ZKL_JOB_NO_RETRY && change->attempt_runs)
+		last = zkl_later(last, record->tick);
+	return zkl_later(last, record->skipped_to);
 }
 
 /* Puts into last_error what the user has done to a tick. */
@@ -60,6 +64,24 @@ has_same_ticks(const ZklRecord *a, const ZklRecord *b)
 }
 
 /*
+ * Returns the latest tick up to "limit" that the progress can have and the calendar lacks. Such a tick
+ * was added, or belongs to an earlier schedule. It stops every call unless a skip covers it.
+ */
+static int64_t
+latest_foreign_tick(const ZklChange *change, const ZklRecord *record, const ZklCalendar *calendar, int64_t limit)
+{
+	/* A target can have the tick of any attempt, because a reply can be lost. */
+	bool		may_have_tick = record->mode == ZKL_JOB_TARGET || record->unreported || record->failures > 0;
+	int64_t		ticks[] = {record->last_tick, change->last, change->claimed, may_have_tick ? record->tick : NONE};
+	int64_t		latest = NONE;
+
+	for (size_t i = 0; i < sizeof(ticks) / sizeof(ticks[0]); i++)
+		if (ticks[i] >= zkl_calendar_next(calendar, NONE) && ticks[i] <= limit && !zkl_calendar_has_tick(calendar, ticks[i]))
+			latest = zkl_later(latest, ticks[i]);
+	return latest;
+}
+
+/*
  * Sets where the ticks of another schedule begin. They must lie ahead, or they could repeat work of
  * the old ones. Another zone or mode needs first_at, because these are easily omitted by mistake.
  */
@@ -72,7 +94,9 @@ replace_ticks(const ZklChange *change, ZklRecord *record, const ZklDefinition *d
 		record->skipped_to = zkl_later(change->now, zkl_later(record->skipped_to, zkl_status_started(record)));
 		return true;
 	}
-	record->skipped_to = NONE;
+
+	/* An old tick can have started since the transaction began. */
+	record->skipped_to = latest_foreign_tick(change, record, &definition->calendar, ZKL_CALENDAR_NEVER);
 	return record->first_at >= definition->transaction_start;
 }
 
@@ -112,6 +136,8 @@ exclude_started(ZklChange *change, ZklRecord *record, const ZklRecord *old, cons
 			started = zkl_later(started, change->claimed);
 		if ((to_target || old->mode == ZKL_JOB_TARGET) && would_repeat(change, record, calendar, started, to_target ? NONE : change->last))
 			return false;
+		if (started > change->claimed)
+			record->floor = zkl_later(record->floor, started);
 
 		/*
 		 * The new mode would take the record of a failed tick for its
@@ -122,26 +148,33 @@ exclude_started(ZklChange *change, ZklRecord *record, const ZklRecord *old, cons
 	}
 
 	/* A longer max_delay must not open them later. */
+	started = zkl_later(started, record->floor);
 	if (zkl_calendar_next(calendar, record->skipped_to) <= started)
 		record->skipped_to = started;
 	return true;
 }
 
-/* Returns the next old tick after "instant" if it is due and the new schedule does not run it. */
+/* Returns the first tick of a job after "instant". Without a calendar, only its latest attempt is known. */
+static int64_t
+next_known_tick(const ZklChange *change, const ZklRecord *record, int64_t instant)
+{
+	if (change->calendar != NULL)
+		return zkl_calendar_next(change->calendar, instant);
+	return record->tick > instant ? record->tick : ZKL_CALENDAR_NEVER;
+}
+
+/* Returns the first old tick after "instant" that is due, and that the new schedule does not run. */
 static int64_t
 next_given_up(const ZklChange *change, const ZklRecord *record, const ZklDefinition *definition, int64_t instant)
 {
-	const ZklRecord *old = definition->old;
-	int64_t		tick = ZKL_CALENDAR_NEVER;
+	bool		same_ticks = has_same_ticks(definition->old, record);
+	int64_t		tick = same_ticks ? zkl_calendar_next_open(change->calendar, instant, change->now) :
+		next_known_tick(change, definition->old, instant);
 
-	if (change->calendar != NULL)
-		tick = has_same_ticks(old, record) ? zkl_calendar_next_open(change->calendar, instant, change->now) :
-			zkl_calendar_next(change->calendar, instant);
-	else if (!zkl_record_is_scheduled(old) && old->tick > instant)
-		tick = old->tick;
-	if (tick > change->now || zkl_calendar_next_open(&definition->calendar, zkl_later(record->skipped_to, tick - 1), change->now) == tick)
-		return NONE;
-	return tick;
+	for (; tick <= change->now; tick = same_ticks ? ZKL_CALENDAR_NEVER : next_known_tick(change, definition->old, tick))
+		if (zkl_calendar_next_open(&definition->calendar, zkl_later(record->skipped_to, tick - 1), change->now) != tick)
+			return tick;
+	return NONE;
 }
 
 /* Sets the verdict and last_error if the new schedule gives up a tick that is due. */
@@ -149,7 +182,7 @@ static void
 note_loss(ZklChange *change, ZklRecord *record, const ZklDefinition *definition)
 {
 	const ZklRecord *old = definition->old;
-	int64_t		tick = next_given_up(change, record, definition, position(old));
+	int64_t		tick = next_given_up(change, record, definition, position(change, old));
 
 	if (zkl_status_has_extra(old) &&
 		(!has_same_ticks(old, record) || (zkl_calendar_closes_at(change->calendar, old->extra) > change->now &&
@@ -184,25 +217,24 @@ zkl_change_schedule(ZklChange *change, ZklRecord *record, const ZklDefinition *d
 void
 zkl_change_unschedule(ZklChange *change, ZklRecord *record)
 {
+	int64_t		due;
+
 	change->running = change->attempt_runs ? record->tick : NONE;
+	refresh(change, record);
 	change->added = zkl_status_has_extra(record) && record->extra != change->running ? record->extra : NONE;
+	due = next_known_tick(change, record, zkl_later(position(change, record), change->running));
+	change->given_up = due <= change->now ? due : NONE;
 }
 
-/*
- * Returns the time below which the skip must not go. An added tick, or one of an earlier schedule,
- * is valid only within the skip. And a target does not know the ticks that the tick record has.
- */
+/* Returns the time below which the skip must not go. The progress does not have the ticks of an earlier mode. */
 static int64_t
 lowest_skip(const ZklChange *change, const ZklRecord *record)
 {
 	int64_t		first = zkl_calendar_next(change->calendar, NONE);
-	int64_t		recorded = record->mode == ZKL_JOB_TARGET ? record->last_tick : change->claimed;
-	int64_t		lowest = record->extra;
+	int64_t		lowest = zkl_later(record->extra, latest_foreign_tick(change, record, change->calendar, record->skipped_to));
 
-	if (record->unreported || record->failures > 0)
-		recorded = zkl_later(recorded, record->tick);
-	if (recorded >= first && recorded <= record->skipped_to && !zkl_calendar_has_tick(change->calendar, recorded))
-		lowest = zkl_later(lowest, recorded);
+	if (record->floor >= first && record->floor <= record->skipped_to)
+		lowest = zkl_later(lowest, record->floor);
 	if (record->mode == ZKL_JOB_TARGET && change->claimed >= first && change->claimed <= record->skipped_to)
 		lowest = zkl_later(lowest, change->claimed);
 	return lowest;
@@ -220,7 +252,7 @@ zkl_change_skip(ZklChange *change, ZklRecord *record, int64_t up_to)
 	if (zkl_status_has_extra(record) && zkl_calendar_closes_at(calendar, record->extra) > change->now)
 		change->given_up = record->extra;
 	else if (before != up_to)
-		change->given_up = zkl_calendar_next_open(calendar, position(record), change->now);
+		change->given_up = zkl_calendar_next_open(calendar, position(change, record), change->now);
 	if (change->given_up > up_to)
 		change->given_up = NONE;
 
@@ -258,7 +290,7 @@ zkl_change_add_tick(ZklChange *change, ZklRecord *record)
 	change->latest = zkl_later(record->skipped_to, zkl_status_started(record));
 	if (change->now <= change->latest)
 		return ZKL_CHANGE_TOO_EARLY;
-	missed = zkl_status_has_extra(record) ? record->extra : zkl_calendar_next(change->calendar, position(record));
+	missed = zkl_status_has_extra(record) ? record->extra : zkl_calendar_next(change->calendar, position(change, record));
 	if (missed <= change->now)
 		note(change, record, "added a tick, and gave up the missed ticks from", change->given_up = missed, "on");
 	record->skipped_to = record->extra = change->tick = change->added = change->now;
@@ -279,7 +311,7 @@ zkl_change_retry(ZklRecord *record, int64_t delay, int64_t max_attempts)
 {
 	if (record->mode == ZKL_JOB_NO_RETRY && (delay > 0 || max_attempts > 0))
 		return ZKL_CHANGE_NO_RETRY;
-	if (max_attempts == 0 && record->max_attempts > 0)
+	if (max_attempts == 0 && record->tried > 0)
 		zkl_record_clear_retry(record);
 	record->retry_delay = delay;
 	record->max_attempts = max_attempts;

@@ -42,7 +42,8 @@ typedef enum Type
 	TYPE_FLAG,
 	TYPE_NUMBER,				/* from 0 to "limit" */
 	TYPE_INSTANT,
-	TYPE_TURNS
+	TYPE_TURNS,
+	TYPE_LIMIT					/* an attempt's token and its timeout */
 } Type;
 
 typedef struct Key
@@ -91,6 +92,10 @@ static const Key keys[] = {
 	{"owner", TYPE_NUMBER, AT(owner), UINT32_MAX},
 	{"died", TYPE_INSTANT, AT(found_dead_at), 0},
 
+	/* Without these two, a job behaves as in version 1.3. */
+	{"floor", TYPE_INSTANT, AT(floor), 0},
+	{"limit", TYPE_LIMIT, AT(attempt_timeout), 0},
+
 	{"error", TYPE_TEXT, AT(error), ZKL_ERROR_SIZE} /* must be last */
 };
 
@@ -101,6 +106,7 @@ typedef struct Reading
 	ZklRecord  *record;
 	const char *member_start;	/* just after the previous value */
 	bool		seen[NKEYS];
+	int64_t		limit_token;
 } Reading;
 
 void
@@ -189,6 +195,8 @@ format_value(char json[ZKL_RECORD_SIZE], const ZklRecord *record, const Key *key
 		snprintf(json, ZKL_RECORD_SIZE, "%" PRId64, *number + EPOCH);
 	else if (key->type == TYPE_TURNS && record->turns.n > 0)
 		format_turns(json, &record->turns);
+	else if (key->type == TYPE_LIMIT && record->unreported && *number != record->timeout)
+		snprintf(json, ZKL_RECORD_SIZE, "\"%" PRId64 ":%" PRId64 "\"", record->token, *number);
 }
 
 /* test_job_record.c checks that the longest values of the keys of 1.2 leave room for an error. */
@@ -294,9 +302,21 @@ parse_turns(const char *json, ZklTurns *turns)
 }
 
 static bool
-parse_value(const char *json, ZklRecord *record, const Key *key)
+parse_limit(const char *json, int64_t *token, int64_t *timeout)
 {
-	void	   *value = (char *) record + key->offset;
+	char		text[48];
+	char	   *colon = parse_text(json, text, sizeof(text)) ? strchr(text, ':') : NULL;
+
+	if (colon == NULL)
+		return false;
+	*colon = '\0';
+	return parse_number(text, 1, INT64_MAX, token) && parse_number(colon + 1, 0, ZKL_DURATION_MAX, timeout);
+}
+
+static bool
+parse_value(const char *json, Reading *reading, const Key *key)
+{
+	void	   *value = (char *) reading->record + key->offset;
 
 	switch (key->type)
 	{
@@ -316,6 +336,8 @@ parse_value(const char *json, ZklRecord *record, const Key *key)
 			return true;
 		case TYPE_TURNS:
 			return parse_turns(json, value);
+		case TYPE_LIMIT:
+			return parse_limit(json, &reading->limit_token, value);
 	}
 	return false;
 }
@@ -339,7 +361,7 @@ read_member(const char *name, const char *value, size_t len, void *arg)
 			return false;
 		reading->seen[i] = true;
 		snprintf(json, sizeof(json), "%.*s", (int) len, value);
-		return parse_value(json, reading->record, &keys[i]);
+		return parse_value(json, reading, &keys[i]);
 	}
 	if (kept + 1 + member_len <= ZKL_RECORD_UNKNOWN)
 		snprintf(unknown + kept, member_len + 2, ",%.*s", (int) member_len, member);
@@ -375,8 +397,12 @@ zkl_record_read(const char *bytes, size_t len, ZklRecord *record)
 		return false;
 	}
 
-	/* Version 1.2 keeps these keys when it changes the mode. */
+	/* An older version keeps later keys, also when it makes them obsolete. */
 	if (record->mode == ZKL_JOB_NO_RETRY)
 		zkl_record_clear_retry(record);
+	if (record->extra != record->skipped_to)
+		record->extra = ZKL_CALENDAR_NONE;
+	if (reading.limit_token == 0 || reading.limit_token != record->token)
+		record->attempt_timeout = record->timeout;
 	return true;
 }

@@ -4,7 +4,21 @@
  *	  The job record: a job's schedule, its latest attempt and its callers.
  *
  * The coordinator keeps one for each job, as a JSON object; doc/internals/formats.md has the keys.
- * It never decides that a tick is done. Only the tick record or the target does.
+ * The files in rules/ make every decision about it. Their callers read, write and word the verdict.
+ *
+ * progress		the latest finished tick. The target has it in mode "target", and otherwise the
+ *				tick record. Each is blind to the other's ticks. The job record only has a copy.
+ * caller		a server or client that asks for a tick; see call.h and turns.h.
+ * attempt		one start of a tick, under the job's lock; see status.h.
+ * change		a request of an operator; see change.h.
+ *
+ * The rules, which test/unit/test_job_explorer.c checks for every short sequence of steps:
+ *
+ * 1. No finished tick starts again, and in mode "no retry" no started one. The exceptions are a reset,
+ *	  a loss of data in the target, and a target's ticks in another mode after zk_job_unschedule.
+ * 2. No due tick is given up without a WARNING or a text in last_error.
+ * 3. When the faults end, a healthy caller runs the next tick, also behind a broken caller.
+ * 4. zk_jobs hides no failure, and reports none that did not happen.
  *
  * Instants are those of calendar.h, and ZKL_CALENDAR_NONE if absent. Text is UTF-8. This file is
  * pure.
@@ -52,14 +66,18 @@ typedef struct ZklRecord
 	int64_t		max_delay;		/* microseconds; 0 = none */
 	int64_t		timeout;		/* likewise */
 	int64_t		first_at;
-	int64_t		skipped_to;
 	bool		paused;
-	int64_t		extra;			/* an added tick that is not done; it counts
-								 * only while it equals skipped_to */
 	int64_t		retry_delay;	/* microseconds; 0 = none */
 	int64_t		max_attempts;	/* 0 = no limit */
 
-	int64_t		last_tick;		/* a copy of the progress, for zk_jobs */
+	/* Which ticks remain. */
+	int64_t		last_tick;		/* a copy of the progress */
+	int64_t		skipped_to;		/* no regular tick up to here starts */
+	int64_t		extra;			/* an added tick that is not done; the skip
+								 * ends there */
+	int64_t		floor;			/* the latest tick of an earlier mode, while
+								 * the progress lacks it; no skip is undone
+								 * below it */
 
 	/* The latest attempt. */
 	int64_t		token;			/* of its lock; 0 = there was none */
@@ -67,6 +85,7 @@ typedef struct ZklRecord
 	char		caller[ZKL_CALLER_SIZE];
 	int64_t		started_at;
 	bool		unreported;		/* it runs, or has ended without a report */
+	int64_t		attempt_timeout;	/* the timeout that it began with */
 	int64_t		duration;		/* microseconds; 0 = not known */
 
 	int64_t		failures;		/* since the last success or skip */

@@ -18,6 +18,8 @@
 #define NOTE_PERIOD		(60 * ZKL_CALENDAR_SECOND)
 #define CLOCK_TOLERANCE	(60 * ZKL_CALENDAR_SECOND)
 
+#define LIMIT_TEXT		"the tick is skipped after "
+
 /* An attempt that has timed out releases its lock well within this time. */
 #define TIMEOUT_GRACE	(5 * ZKL_CALENDAR_SECOND)
 
@@ -61,6 +63,17 @@ has_other_owner(const ZklRecord *record, uint32_t caller, int64_t now)
 {
 	return record->owner != 0 && record->owner != caller &&
 		(record->unreported || (record->failures > 0 && record->error_at > now - 2 * ZKL_TURNS_PATIENCE));
+}
+
+/* A tick that max_attempts has skipped can prove done, because the reply to its commit was lost. */
+static void
+set_last_tick(ZklRecord *record, int64_t tick)
+{
+	const char *cause = strchr(record->error, ';');
+
+	record->last_tick = tick;
+	if (tick != ZKL_CALENDAR_NONE && tick == record->tried_tick && strncmp(record->error, LIMIT_TEXT, strlen(LIMIT_TEXT)) == 0)
+		set_error(record, zkl_status_format("the tick is done despite its error%s", cause != NULL ? cause : ""));
 }
 
 static void
@@ -124,6 +137,7 @@ zkl_status_start(ZklRecord *record, const ZklTurnCall *call, const char *caller,
 	snprintf(record->caller, sizeof(record->caller), "%s", caller);
 	record->started_at = call->now;
 	record->unreported = true;
+	record->attempt_timeout = record->timeout;
 	record->duration = 0;
 	record->found_dead_at = ZKL_CALENDAR_NONE;
 	zkl_status_settle_extra(record);
@@ -136,7 +150,7 @@ zkl_status_report(ZklRecord *record, const ZklReport *report)
 	{
 		record->duration = report->duration;
 		if (report->tick_is_over)
-			record->last_tick = record->tick;
+			set_last_tick(record, record->tick);
 		if (report->ending == ZKL_ENDING_FAILED)
 		{
 			if (!limit_has_skipped_tick(record))
@@ -177,7 +191,7 @@ zkl_status_enforce_limit(ZklRecord *record)
 	if (record->max_attempts == 0 || failures < record->max_attempts || record->unreported ||
 		(record->tick <= zkl_later(record->last_tick, zkl_status_excluded(record)) && record->tick != record->extra))
 		return false;
-	zkl_status_note(record, zkl_status_format("the tick is skipped after %" PRId64 " failed attempt%s; %s", failures,
+	zkl_status_note(record, zkl_status_format(LIMIT_TEXT "%" PRId64 " failed attempt%s; %s", failures,
 											  failures == 1 ? "" : "s", record->error), record->error_at);
 	record->skipped_to = record->tick;
 	record->extra = ZKL_CALENDAR_NONE;
@@ -188,8 +202,7 @@ zkl_status_enforce_limit(ZklRecord *record)
 bool
 zkl_status_has_extra(const ZklRecord *record)
 {
-	return record->extra != ZKL_CALENDAR_NONE && record->extra == record->skipped_to && record->last_tick < record->extra &&
-		record->tick <= record->extra;
+	return record->extra != ZKL_CALENDAR_NONE && record->last_tick < record->extra && record->tick <= record->extra;
 }
 
 void
@@ -199,7 +212,7 @@ zkl_status_settle_extra(ZklRecord *record)
 
 	if (record->extra == ZKL_CALENDAR_NONE || zkl_status_has_extra(record))
 		return;
-	if (record->extra == record->skipped_to && record->last_tick != record->extra && !later_tick_failed)
+	if (record->last_tick != record->extra && !later_tick_failed)
 		zkl_status_note(record, "a later tick has passed the added tick, which was not done", zkl_later(record->started_at, record->extra));
 	record->extra = ZKL_CALENDAR_NONE;
 }
@@ -219,11 +232,10 @@ zkl_status_note_recurring(ZklRecord *record, const char *text, int64_t now)
 		zkl_status_note(record, text, now);
 }
 
-/* A last tick up to the floor can be from another mode. */
 bool
 zkl_status_target_lacks(const ZklRecord *record, int64_t last_tick)
 {
-	return record->mode == ZKL_JOB_TARGET && record->last_tick > zkl_later(last_tick, zkl_status_excluded(record));
+	return record->mode == ZKL_JOB_TARGET && record->last_tick > last_tick;
 }
 
 void
@@ -239,7 +251,9 @@ zkl_status_note_lack(ZklRecord *record, uint32_t caller, const char *text, int64
 void
 zkl_status_correct(ZklRecord *record, int64_t last_tick, uint32_t caller, int64_t now)
 {
-	record->last_tick = last_tick;
+	set_last_tick(record, last_tick);
+	if (last_tick >= record->floor)
+		record->floor = ZKL_CALENDAR_NONE;
 	if ((record->unreported || record->failures > 0) && attempt_is_proven_done(record) && !has_other_owner(record, caller, now))
 		note_success(record, caller, now);
 	zkl_status_settle_extra(record);
@@ -305,7 +319,7 @@ find_obstacle(const ZklRecord *record, const ZklCalendar *calendar, int64_t now)
 		return "ticks are skipped up to a future time; correct the clocks, and call zk_job_skip with a past time";
 	if (calendar != NULL && zkl_status_is_off_schedule(record, calendar))
 		return "the last tick is not in the schedule; reset it to a tick, or skip it";
-	if (record->unreported && record->timeout > 0 && now - record->started_at > record->timeout + TIMEOUT_GRACE)
+	if (record->unreported && record->attempt_timeout > 0 && now - record->started_at > record->attempt_timeout + TIMEOUT_GRACE)
 		return "the attempt is past its timeout and keeps the lock; check whether its commit waits for a synchronous standby";
 	return NULL;
 }

@@ -75,7 +75,7 @@ extern void zkl_status_note(ZklRecord *record, const char *text, int64_t now);
 /* The same for a text that can recur with every call. An error of the last minute stays. */
 extern void zkl_status_note_recurring(ZklRecord *record, const char *text, int64_t now);
 
-/* Does a target with this progress lack a tick that the record has as finished? */
+/* Does a target with this progress lack the record's last tick? That can be from another mode. */
 extern bool zkl_status_target_lacks(const ZklRecord *record, int64_t last_tick);
 
 /*
