@@ -16,7 +16,7 @@
 #include <string.h>
 #include <strings.h>
 
-#include "backend/job/rules/spelling.h"
+#include "backend/job/rules/cron.h"
 #include "backend/job/rules/status.h"
 
 #define HEAD	10

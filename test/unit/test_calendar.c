@@ -143,7 +143,7 @@ test_cron_search(void)
 {
 	static const char *const schedules[] = {"* * * * *", "7 3 * * *", "0 0 29 2 *", "*/7 1-5 $ * mon", "59 23 * * fri#5", "15,45 0,23 * * *"};
 	ZklCalendar calendar = cron_calendar("* * * * *", ZKL_CALENDAR_BEGIN);
-	ZklProgress progress = {.has_last = true, .last = ZKL_CALENDAR_BEGIN};
+	ZklProgress progress = {.last = ZKL_CALENDAR_BEGIN, .unfinished = ZKL_CALENDAR_NONE, .skipped_to = ZKL_CALENDAR_NONE};
 	uint64_t	seed = 1;
 	int			wrong = 0;
 
@@ -174,14 +174,13 @@ test_cron_search(void)
 static void
 test_skips(ZklCalendar calendar)
 {
-	ZklProgress progress = {.has_last = true, .last = 0, .has_skip = true, .skipped_to = 2 * HOUR};
+	ZklProgress progress = {.last = 0, .unfinished = ZKL_CALENDAR_NONE, .skipped_to = 2 * HOUR};
 	ZklPlan		plan;
 
 	calendar.max_delay = DAY;
 	plan = zkl_calendar_plan(&calendar, &progress, true, 5 * HOUR, 5 * HOUR);
 	CHECK(plan.tick == 3 * HOUR && plan.skipped == 0, "a skip includes its own instant, and is no gap");
 	CHECK_INT(zkl_calendar_plan(&calendar, &progress, true, 3 * HOUR - 1, DAY).verdict, ZKL_VERDICT_NOT_DUE, "skipped ticks are not due");
-	progress.has_unfinished = true;
 	progress.unfinished = HOUR + 1;
 	CHECK_INT(zkl_calendar_plan(&calendar, &progress, true, 5 * HOUR, DAY).tick, 3 * HOUR, "a skip covers a tick of another schedule");
 	CHECK_INT(zkl_calendar_closes_at(&calendar, HOUR), DAY + HOUR, "a tick closes after max_delay");
@@ -202,7 +201,13 @@ test_plans(ZklCalendar calendar)
 		int64_t		max_delay;
 		int64_t		now;
 		int64_t		horizon;
-		ZklPlan		plan;
+		struct
+		{
+			ZklVerdict	verdict;
+			int64_t		tick;
+			bool		gives_up;	/* the unfinished tick */
+			int64_t		skipped;
+		}			plan;
 	}			cases[] = {
 		{"before the first tick", NONE, NONE, true, 0, -1, -1, {ZKL_VERDICT_NOT_DUE, 0, false, 0}},
 		{"at the first tick", NONE, NONE, true, 0, 0, 0, {ZKL_VERDICT_RUN, 0, false, 0}},
@@ -228,15 +233,15 @@ test_plans(ZklCalendar calendar)
 
 	for (size_t i = 0; i < sizeof(cases) / sizeof(*cases); i++)
 	{
-		ZklProgress progress = {.has_last = cases[i].last != NONE, .has_unfinished = cases[i].unfinished != NONE};
+		ZklProgress progress = {.skipped_to = ZKL_CALENDAR_NONE};
 		ZklPlan		plan;
 
 		calendar.max_delay = cases[i].max_delay * minute;
-		progress.last = progress.has_last ? cases[i].last * minute : 0;
-		progress.unfinished = progress.has_unfinished ? cases[i].unfinished * minute : 0;
+		progress.last = cases[i].last != NONE ? cases[i].last * minute : ZKL_CALENDAR_NONE;
+		progress.unfinished = cases[i].unfinished != NONE ? cases[i].unfinished * minute : ZKL_CALENDAR_NONE;
 		plan = zkl_calendar_plan(&calendar, &progress, cases[i].retry, cases[i].now * minute, cases[i].horizon * minute);
 		CHECK(plan.verdict == cases[i].plan.verdict && plan.tick == cases[i].plan.tick * minute &&
-			  plan.gives_up == cases[i].plan.gives_up && plan.skipped == cases[i].plan.skipped, "%s", cases[i].name);
+			  plan.abandoned == (cases[i].plan.gives_up ? progress.unfinished : ZKL_CALENDAR_NONE) && plan.skipped == cases[i].plan.skipped, "%s", cases[i].name);
 	}
 }
 

@@ -7,7 +7,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "backend/job/rules/spelling.h"
+#include "backend/job/rules/cron.h"
 #include "check.h"
 
 #define lengthof(array)	(sizeof(array) / sizeof((array)[0]))

@@ -269,17 +269,17 @@ test_retry_settings(void)
 static void
 test_added_tick(void)
 {
-	ZklProgress progress = {.has_skip = true, .skipped_to = MINUTE, .has_extra = true, .unfinished = MINUTE, .last = MINUTE};
+	ZklProgress progress = {.last = NONE, .unfinished = NONE, .skipped_to = MINUTE, .has_extra = true};
 	ZklRecord	record;
 
 	CHECK_INT(zkl_calendar_plan(&hourly, &progress, true, 2 * HOUR, 2 * HOUR).tick, MINUTE, "an added tick runs before later ones");
 	CHECK_INT(zkl_calendar_plan(&hourly, &progress, true, 0, 0).verdict, ZKL_VERDICT_NOT_DUE, "but not before its time");
 	CHECK_INT(zkl_calendar_plan(&hourly, &progress, true, 99 * HOUR + MINUTE, INT64_MAX).tick, HOUR, "max_delay applies");
-	progress.has_unfinished = true;
+	progress.unfinished = MINUTE;
 	CHECK_INT(zkl_calendar_plan(&hourly, &progress, true, HOUR, HOUR).tick, MINUTE, "it is retried");
 	CHECK_INT(zkl_calendar_plan(&hourly, &progress, false, HOUR, HOUR).tick, HOUR, "only with retry");
-	progress.has_unfinished = false;
-	progress.has_last = true;
+	progress.unfinished = NONE;
+	progress.last = MINUTE;
 	CHECK_INT(zkl_calendar_plan(&hourly, &progress, true, HOUR, HOUR).tick, HOUR, "and not when it is done");
 
 	(void) read_text("{\"mode\":\"retry\",\"schedule\":\"1 hour\",\"zone\":\"UTC\"}", &record);

@@ -23,8 +23,7 @@
 #include "backend/args.h"
 #include "backend/guard/guard.h"
 #include "backend/job/attempt.h"
-#include "backend/job/history.h"
-#include "backend/job/stored.h"
+#include "backend/job/schedule.h"
 #include "backend/job/target.h"
 #include "backend/messages.h"
 #include "common/encoding.h"
@@ -75,8 +74,6 @@ read_progress(ZklAttempt *attempt, ZklReading reading)
 		call->has_row = zkl_target_last_tick(attempt->target, attempt->name, &progress->last);
 	else
 		zkl_tick_progress(attempt->store.name, reading == ZKL_READING_STALE, &progress->last, &progress->unfinished);
-	progress->has_last = progress->last != DT_NOBEGIN;
-	progress->has_unfinished = progress->unfinished != DT_NOBEGIN;
 	call->reading = reading;
 	call->now = GetCurrentTimestamp();
 }
@@ -294,14 +291,13 @@ void
 zkl_attempt_warn_of_gap(const ZklAttempt *attempt)
 {
 	const ZklPlan *plan = &attempt->call.plan;
-	ZklGap		gap = zkl_call_gap(&attempt->call);
 
-	if (gap.unfinished != DT_NOBEGIN)
+	if (plan->abandoned != DT_NOBEGIN)
 		ereport(WARNING,
-				(errmsg("job \"%s\" abandons its unfinished tick %s", attempt->name, timestamptz_to_str(gap.unfinished))));
-	if (gap.added != DT_NOBEGIN)
+				(errmsg("job \"%s\" abandons its unfinished tick %s", attempt->name, timestamptz_to_str(plan->abandoned))));
+	if (plan->abandoned_extra != DT_NOBEGIN)
 		ereport(WARNING,
-				(errmsg("job \"%s\" abandons its added tick %s", attempt->name, timestamptz_to_str(gap.added))));
+				(errmsg("job \"%s\" abandons its added tick %s", attempt->name, timestamptz_to_str(plan->abandoned_extra))));
 	if (plan->skipped > 0)
 		ereport(WARNING,
 				(attempt->call.calendar.pattern.is_cron && plan->skipped == ZKL_CALENDAR_MAX_COUNT ?
@@ -387,11 +383,16 @@ zkl_attempt_release(const ZklAttempt *attempt)
 	zkl_pending_let_go();
 }
 
-bool
-zkl_attempt_abort(ZklAttempt *attempt, const ErrorData *error, const char *remark)
+ErrorData *
+zkl_attempt_abort(ZklAttempt *attempt, MemoryContext context, const char *remark)
 {
 	const ZklHold *hold = zkl_attempt_hold(attempt);
+	ErrorData  *error;
 	char	   *text;
+
+	MemoryContextSwitchTo(context);
+	error = CopyErrorData();
+	FlushErrorState();			/* see zkl_has_written() */
 
 	/* A broken lock looks like a cancel, but the coordinator has answered. */
 	zkl_guard_refresh();
@@ -399,7 +400,10 @@ zkl_attempt_abort(ZklAttempt *attempt, const ErrorData *error, const char *remar
 	text = attempt->call.started ? describe_error(attempt, error) : NULL;
 	zkl_attempt_release(attempt);
 	if (text == NULL)
-		return false;
+	{
+		zkl_early_error_record(attempt, error);
+		return error;
+	}
 
 	/*
 	 * The report precedes the abort, so that a client that sees the error
@@ -410,5 +414,5 @@ zkl_attempt_abort(ZklAttempt *attempt, const ErrorData *error, const char *remar
 	LWLockReleaseAll();
 	zkl_attempt_end(attempt, ZKL_ENDING_FAILED, remark != NULL ? psprintf("%s; %s", text, remark) : text);
 	RESUME_INTERRUPTS();
-	return true;
+	return error;
 }

@@ -89,10 +89,26 @@ extern void zkl_attempt_succeed(ZklAttempt *attempt);
 extern void zkl_attempt_release(const ZklAttempt *attempt);
 
 /*
- * For PG_CATCH, after FlushErrorState(). Releases the lock at once, and ends the attempt as
- * failed. "remark", unless NULL, is added to the error's text. The caller must throw the error
- * again, so that the transaction aborts. Returns false if no attempt had started.
+ * For PG_CATCH. Takes the error off the stack, into "context", releases the lock at once, and records
+ * the failure. "remark", unless NULL, is added to the error's text. The caller must throw the result
+ * again, so that the transaction aborts.
  */
-extern bool zkl_attempt_abort(ZklAttempt *attempt, const ErrorData *error, const char *remark);
+extern ErrorData *zkl_attempt_abort(ZklAttempt *attempt, MemoryContext context, const char *remark);
+
+/*
+ * early_error.c. For PG_CATCH, after FlushErrorState(). Puts the error into the job record if there is
+ * one, at most once a minute. It raises no error; the caller must throw its own again.
+ */
+extern void zkl_early_error_record(const ZklAttempt *attempt, const ErrorData *error);
+
+/* Calls check(fcinfo, arg). If that raises an error, this records it and throws it again. */
+extern void zkl_early_error_check(const ZklAttempt *attempt, void (*check) (FunctionCallInfo, void *),
+								  FunctionCallInfo fcinfo, void *arg);
+
+/* history.c. Notes a start. If the backend exits before the attempt ends, it logs the attempt as failed. */
+extern void zkl_history_start(const char *job, int64 token, TimestampTz tick, const char *caller);
+
+/* Logs the end of an attempt whose start was noted. "error" can be NULL. Reads no catalog. */
+extern void zkl_history_end(const char *job, int64 token, ZklEnding ending, const char *error);
 
 #endif							/* ZKL_ATTEMPT_H */

@@ -27,7 +27,6 @@
 #include "backend/functions.h"
 #include "backend/guard/guard.h"
 #include "backend/job/attempt.h"
-#include "backend/job/early_error.h"
 #include "backend/job/mistakes.h"
 #include "backend/lock/acquire.h"
 #include "backend/messages.h"
@@ -124,20 +123,6 @@ take_tick(ZklAttempt *attempt)
 	return true;
 }
 
-/* In PG_CATCH: records the error as the attempt's failure, and throws it again. */
-static void
-abort_attempt(ZklAttempt *attempt, MemoryContext context, const char *remark)
-{
-	ErrorData  *error;
-
-	MemoryContextSwitchTo(context);
-	error = CopyErrorData();
-	FlushErrorState();			/* see zkl_has_written() */
-	if (!zkl_attempt_abort(attempt, error, remark))
-		zkl_early_error_record(attempt, error);
-	ReThrowError(error);
-}
-
 static void
 check_call(FunctionCallInfo fcinfo, void *arg)
 {
@@ -171,7 +156,7 @@ begin(FunctionCallInfo fcinfo)
 	}
 	PG_CATCH();
 	{
-		abort_attempt(attempt, outer, NULL);
+		ReThrowError(zkl_attempt_abort(attempt, outer, NULL));
 	}
 	PG_END_TRY();
 	MemoryContextSwitchTo(outer);
@@ -276,7 +261,7 @@ require_lock(ZklAttempt *attempt, const char *client_error)
 	}
 	PG_CATCH();
 	{
-		abort_attempt(attempt, context, client_error);
+		ReThrowError(zkl_attempt_abort(attempt, context, client_error));
 	}
 	PG_END_TRY();
 }

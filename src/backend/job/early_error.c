@@ -18,7 +18,7 @@
 #include "storage/proc.h"
 #include "utils/timestamp.h"
 
-#include "backend/job/early_error.h"
+#include "backend/job/attempt.h"
 #include "common/encoding.h"
 #include "common/errors.h"
 
@@ -28,7 +28,7 @@ time_for(const ZklAttempt *attempt, const ErrorData *error)
 {
 	/* A missing coordinator has its own alert, and zk_jobs derives the other. */
 	if (error->sqlerrcode == ZKL_ERRCODE_COORDINATOR_UNAVAILABLE ||
-		(attempt->call.uses_stored && attempt->call.plan.verdict == ZKL_VERDICT_OFF_SCHEDULE && !attempt->call.progress.has_unfinished))
+		(attempt->call.uses_stored && attempt->call.plan.verdict == ZKL_VERDICT_OFF_SCHEDULE && attempt->call.progress.unfinished == DT_NOBEGIN))
 		return 0;
 	if (error->sqlerrcode != ERRCODE_QUERY_CANCELED)
 		return ZKL_STORE_TIMEOUT_MS;

@@ -3,6 +3,8 @@
  * history.c
  *	  Write one line to the server log for each attempt at a tick.
  *
+ * An attempt is identified by the job's name and its lock's token. Names are UTF-8.
+ *
  * Copyright (c) 2026, zklock developers
  *
  *-------------------------------------------------------------------------
@@ -14,7 +16,7 @@
 #include "utils/memutils.h"
 #include "utils/timestamp.h"
 
-#include "backend/job/history.h"
+#include "backend/job/attempt.h"
 #include "backend/messages.h"
 #include "common/clock.h"
 #include "common/encoding.h"

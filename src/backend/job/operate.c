@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * operate.c
- *	  The functions that store, change and remove a job's schedule.
+ *	  The functions with which an operator changes a job.
  *
  * Each reads the job record, lets rules/change.h decide, and writes the record in the loop of
  * store.h. It then words the verdict. A change is not transactional.
@@ -24,7 +24,6 @@
 #include "backend/job/rules/change.h"
 #include "backend/job/schedule.h"
 #include "backend/job/store.h"
-#include "backend/job/stored.h"
 #include "backend/lock/ticks.h"
 #include "backend/messages.h"
 #include "backend/preconditions.h"
@@ -60,6 +59,7 @@ ZKL_SQL_FUNCTION(zkl_job_resume);
 ZKL_SQL_FUNCTION(zkl_job_skip);
 ZKL_SQL_FUNCTION(zkl_job_add_tick);
 ZKL_SQL_FUNCTION(zkl_job_set_retry);
+ZKL_SQL_FUNCTION(zkl_tick_reset);
 
 /* The first argument of each function is the job's name. */
 static Operation *
@@ -99,8 +99,8 @@ read_facts(Operation *op, const ZklRecord *record, int elevel)
 
 	change->exists = store->exists;
 	change->calendar = has_calendar ? &op->calendar : NULL;
-	change->attempt_runs = record->unreported && zkl_store_attempt_holds_lock(store);
-	change->lock_is_taken = !store->exists && store->record.mode == ZKL_JOB_TARGET && zkl_store_lock_is_taken(store);
+	change->attempt_runs = record->unreported && zkl_store_queue_has(store, record->token);
+	change->lock_is_taken = !store->exists && store->record.mode == ZKL_JOB_TARGET && zkl_store_queue_has(store, 0);
 	zkl_tick_progress_for_operator(store->name, &change->last, &unfinished);
 	change->claimed = Max(change->last, unfinished);
 	change->now = GetCurrentTimestamp();
@@ -443,5 +443,23 @@ zkl_job_set_retry(PG_FUNCTION_ARGS)
 					 errhint("Change the mode with zk_job_schedule first.")));
 	} while (!write_logged(op, zkl_store_write, psprintf("set retry_delay %s, max_attempts %s", describe_duration(delay),
 														 limit > 0 ? psprintf("%d", limit) : "none")));
+	PG_RETURN_VOID();
+}
+
+static bool
+is_scheduled(const char *name)
+{
+	ZklStore	store;
+
+	zkl_store_init(&store, name, ZKL_STORE_OPERATOR);
+	zkl_store_read(&store);
+	return zkl_record_is_scheduled(&store.record);
+}
+
+/* zk_tick_reset(name text, tick timestamptz) returns void. lock/ticks.c cannot read job records. */
+Datum
+zkl_tick_reset(PG_FUNCTION_ARGS)
+{
+	zkl_tick_reset_call(fcinfo, is_scheduled);
 	PG_RETURN_VOID();
 }

@@ -31,7 +31,6 @@
 #include "backend/args.h"
 #include "backend/functions.h"
 #include "backend/guard/guard.h"
-#include "backend/job/present.h"
 #include "backend/job/target.h"
 #include "backend/preconditions.h"
 #include "common/compat.h"

@@ -32,9 +32,7 @@
 #include "backend/functions.h"
 #include "backend/job/attempt.h"
 #include "backend/job/command.h"
-#include "backend/job/early_error.h"
 #include "backend/job/mistakes.h"
-#include "backend/job/present.h"
 #include "backend/job/schedule.h"
 #include "backend/job/session.h"
 #include "backend/job/target.h"
@@ -275,13 +273,8 @@ run_round(Run *run)
 	}
 	PG_CATCH();
 	{
-		ErrorData  *error;
+		ErrorData  *error = zkl_attempt_abort(attempt, context, NULL);
 
-		MemoryContextSwitchTo(context);
-		error = CopyErrorData();
-		FlushErrorState();		/* see zkl_has_written() */
-		if (!zkl_attempt_abort(attempt, error, NULL))
-			zkl_early_error_record(attempt, error);
 		zkl_session_abort_tick(run->session);
 		ReThrowError(error);
 	}

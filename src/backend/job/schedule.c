@@ -12,7 +12,6 @@
 #include "utils/timestamp.h"
 
 #include "backend/args.h"
-#include "backend/job/rules/record.h"
 #include "backend/job/schedule.h"
 
 #define EPOCH_SECONDS	((int64) (POSTGRES_EPOCH_JDATE - UNIX_EPOCH_JDATE) * SECS_PER_DAY)

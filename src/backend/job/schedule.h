@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * schedule.h
- *	  Build a calendar from a time zone and the arguments of zk_job_run.
+ *	  Build a calendar from the arguments of zk_job_run (schedule.c), or from a job record (stored.c).
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -13,7 +13,7 @@
 #include "datatype/timestamp.h"
 #include "pgtime.h"
 
-#include "backend/job/rules/calendar.h"
+#include "backend/job/rules/record.h"
 
 /* Is the name "UTC" or "GMT"? */
 extern bool zkl_zone_is_utc(const char *name);
@@ -36,5 +36,14 @@ extern int64 zkl_schedule_first_at(int64 first_at);
 /* Returns the calendar, or raises 22023. "max_delay" may be NULL. */
 extern ZklCalendar zkl_schedule_calendar(const Interval *every, Timestamp first_at, const char *time_zone,
 										 const Interval *max_delay);
+
+/* Sets the record's schedule and zone, or raises 22023. Its first_at must be set. */
+extern void zkl_stored_set(ZklRecord *record, const char *schedule, const char *time_zone);
+
+/*
+ * Builds the calendar of a record that has a schedule. If this server lacks the time zone, it
+ * reports that at "elevel" and returns false. "name" is the job's, in UTF-8.
+ */
+extern bool zkl_stored_calendar(const ZklRecord *record, const char *name, int elevel, ZklCalendar *calendar);
 
 #endif							/* ZKL_SCHEDULE_H */

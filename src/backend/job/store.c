@@ -227,9 +227,8 @@ zkl_store_require_schedule(const ZklStore *store)
 				 errhint("Check the name in zk_jobs, or store a schedule with zk_job_schedule.")));
 }
 
-/* Does the queue of the job's lock have a contender with this token, or with 0 any contender? */
-static bool
-queue_has(const ZklStore *store, int64 token)
+bool
+zkl_store_queue_has(const ZklStore *store, int64 token)
 {
 	ZklQuestion question = {.kind = ZKL_QUESTION_QUEUE};
 	ZklDesk    *queue;
@@ -243,17 +242,4 @@ queue_has(const ZklStore *store, int64 token)
 		found |= token == 0 || queue->rows[i].token == token;
 	pfree(queue);
 	return found;
-}
-
-/* The attempt was granted the lock, so it holds it for as long as its contender exists. */
-bool
-zkl_store_attempt_holds_lock(const ZklStore *store)
-{
-	return queue_has(store, store->record.token);
-}
-
-bool
-zkl_store_lock_is_taken(const ZklStore *store)
-{
-	return queue_has(store, 0);
 }

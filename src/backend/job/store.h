@@ -91,10 +91,10 @@ extern void zkl_store_require_valid(const ZklStore *store);
 /* The same, and raises 42704 if it has no schedule. */
 extern void zkl_store_require_schedule(const ZklStore *store);
 
-/* Reads the queue of the job's lock. Does the recorded attempt still hold it? */
-extern bool zkl_store_attempt_holds_lock(const ZklStore *store);
-
-/* The same for any client. */
-extern bool zkl_store_lock_is_taken(const ZklStore *store);
+/*
+ * Does the queue of the job's lock have a contender with this token, or with 0 any contender? An attempt
+ * was granted the lock, so it holds it for as long as its contender exists.
+ */
+extern bool zkl_store_queue_has(const ZklStore *store, int64 token);
 
 #endif							/* ZKL_STORE_H */

@@ -17,8 +17,6 @@
 #include "backend/args.h"
 #include "backend/functions.h"
 #include "backend/job/schedule.h"
-#include "backend/job/rules/spelling.h"
-#include "backend/job/stored.h"
 #include "backend/messages.h"
 
 /* A schedule must have a tick within 50 years. */

@@ -45,4 +45,10 @@ extern void zkl_target_disconnect(Oid target);
 /* Raises 0A000 if this transaction has a write that would not commit together with the tick. */
 extern void zkl_target_refuse_other_writes(Oid target, const char *job);
 
+/*
+ * present.c. The current user has just presented the token in the target, and has taken the tick unless
+ * that is DT_NOBEGIN. Makes the commit fail if the remote transaction no longer has them.
+ */
+extern void zkl_present_confirm_at_commit(Oid target, const char *resource, int64 token, TimestampTz tick);
+
 #endif							/* ZKL_TARGET_H */

@@ -20,8 +20,8 @@
 #include "backend/functions.h"
 #include "backend/inquire.h"
 #include "backend/job/rules/status.h"
+#include "backend/job/schedule.h"
 #include "backend/job/store.h"
-#include "backend/job/stored.h"
 #include "backend/messages.h"
 #include "backend/preconditions.h"
 #include "backend/row.h"
@@ -42,7 +42,7 @@ check_attempt(ZklStore *store)
 {
 	ZklRecord  *record = &store->record;
 
-	for (int i = 0; i < MAX_CHECKS && record->unreported && !zkl_store_attempt_holds_lock(store); i++)
+	for (int i = 0; i < MAX_CHECKS && record->unreported && !zkl_store_queue_has(store, record->token); i++)
 	{
 		int64		token = record->token;
 

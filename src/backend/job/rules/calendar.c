@@ -305,33 +305,23 @@ count_between(const ZklCalendar *calendar, int64_t instant, int64_t tick)
 	return count;
 }
 
-/* Has the added tick yet to run? */
-static bool
-extra_is_pending(const ZklProgress *progress, bool retry)
-{
-	int64_t		extra = progress->skipped_to;
-
-	return progress->has_extra && !(progress->has_last && progress->last >= extra) &&
-		!(progress->has_unfinished && progress->unfinished >= extra + retry);
-}
-
 ZklPlan
 zkl_calendar_plan(const ZklCalendar *calendar, const ZklProgress *progress, bool retry,
 				  int64_t now, int64_t horizon)
 {
-	ZklPlan		plan = {.verdict = ZKL_VERDICT_NOT_DUE};
-	bool		has_record = progress->has_unfinished || progress->has_last;
-	int64_t		record = progress->has_unfinished ? progress->unfinished : progress->last;
-	int64_t		newest = horizon < now ? horizon : now;
-	int64_t		after = progress->has_skip ? progress->skipped_to : ZKL_CALENDAR_NONE;
-	bool		extra_is_due = extra_is_pending(progress, retry) && after <= newest;
+	ZklPlan		plan = {.verdict = ZKL_VERDICT_NOT_DUE, .abandoned = ZKL_CALENDAR_NONE, .abandoned_extra = ZKL_CALENDAR_NONE};
+	bool		has_unfinished = progress->unfinished != ZKL_CALENDAR_NONE;
+	int64_t		record = has_unfinished ? progress->unfinished : progress->last;
+	int64_t		newest = zkl_earlier(horizon, now);
+	int64_t		after = progress->skipped_to;
+	bool		extra_is_due = progress->has_extra && after <= newest && progress->last < after && progress->unfinished < after + retry;
 	int64_t		tick;
 
 	/*
 	 * A record before the first tick, or within a skip, can be from an
 	 * earlier schedule.
 	 */
-	if (has_record && record >= zkl_calendar_next(calendar, ZKL_CALENDAR_NONE) && record > after)
+	if (record >= zkl_calendar_next(calendar, ZKL_CALENDAR_NONE) && record > after)
 	{
 		if (!zkl_calendar_has_tick(calendar, record))
 		{
@@ -339,7 +329,7 @@ zkl_calendar_plan(const ZklCalendar *calendar, const ZklProgress *progress, bool
 			plan.tick = record;
 			return plan;
 		}
-		after = progress->has_unfinished && retry ? record - 1 : record;
+		after = has_unfinished && retry ? record - 1 : record;
 	}
 	if (!extra_is_due && zkl_calendar_next(calendar, after) > newest)
 		return plan;
@@ -351,9 +341,11 @@ zkl_calendar_plan(const ZklCalendar *calendar, const ZklProgress *progress, bool
 	}
 	plan.verdict = ZKL_VERDICT_RUN;
 	plan.tick = tick;
-	plan.gives_up = progress->has_unfinished && tick > record;
-	if (has_record && record > after)
-		after = record;
+	if (progress->unfinished > progress->skipped_to && tick > progress->unfinished)
+		plan.abandoned = progress->unfinished;
+	if (progress->has_extra && tick > progress->skipped_to)
+		plan.abandoned_extra = progress->skipped_to;
+	after = zkl_later(after, record);
 	if (after != ZKL_CALENDAR_NONE && tick > after)
 		plan.skipped = count_between(calendar, after, tick);
 	return plan;

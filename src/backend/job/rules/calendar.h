@@ -58,15 +58,11 @@ typedef struct ZklCalendar
 	void	   *zone;
 } ZklCalendar;
 
-/* What the target and the coordinator have recorded of a job. */
+/* What the target and the coordinator have recorded of a job. Each instant can be ZKL_CALENDAR_NONE. */
 typedef struct ZklProgress
 {
-	bool		has_last;
 	int64_t		last;			/* the latest tick that must not run again */
-	bool		has_unfinished;
-	int64_t		unfinished;		/* a later tick that was started and not
-								 * completed */
-	bool		has_skip;
+	int64_t		unfinished;		/* a later tick that has started */
 	int64_t		skipped_to;		/* no tick at or before this instant runs */
 	bool		has_extra;		/* except for an added tick at skipped_to */
 } ZklProgress;
@@ -84,8 +80,9 @@ typedef struct ZklPlan
 {
 	ZklVerdict	verdict;
 	int64_t		tick;
-	bool		gives_up;		/* the tick replaces the unfinished one */
 	int64_t		skipped;		/* ticks between the recorded one and this one */
+	int64_t		abandoned;		/* the unfinished tick, if this one passes it */
+	int64_t		abandoned_extra;	/* likewise the added tick */
 } ZklPlan;
 
 static inline int64_t

@@ -38,7 +38,6 @@ zkl_call_join(ZklCall *call, const ZklRecord *record)
 static bool
 make_plan(ZklCall *call, const ZklRecord *record, int64_t skipped_to)
 {
-	call->progress.has_skip = skipped_to != ZKL_CALENDAR_NONE;
 	call->progress.skipped_to = skipped_to;
 	call->progress.has_extra = call->uses_stored && zkl_status_has_extra(record);
 	call->plan = zkl_calendar_plan(&call->calendar, &call->progress, call->mode != ZKL_JOB_NO_RETRY, call->now, call->horizon);
@@ -264,17 +263,4 @@ zkl_call_under_lock(ZklCall *call, ZklRecord *record)
 		call->started = true;
 	}
 	return true;
-}
-
-ZklGap
-zkl_call_gap(const ZklCall *call)
-{
-	const ZklProgress *progress = &call->progress;
-	ZklGap		gap = {ZKL_CALENDAR_NONE, ZKL_CALENDAR_NONE};
-
-	if (call->plan.gives_up && progress->unfinished > progress->skipped_to)
-		gap.unfinished = progress->unfinished;
-	if (progress->has_extra && call->plan.tick > progress->skipped_to)
-		gap.added = progress->skipped_to;
-	return gap;
 }

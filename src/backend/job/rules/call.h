@@ -63,13 +63,6 @@ typedef struct ZklCall
 	int64_t		limited;		/* a tick that max_attempts has skipped */
 } ZklCall;
 
-/* The ticks that a plan leaves behind besides plan.skipped, or ZKL_CALENDAR_NONE. */
-typedef struct ZklGap
-{
-	int64_t		unfinished;
-	int64_t		added;
-} ZklGap;
-
 extern void zkl_call_init(ZklCall *call, ZklShowInstant show);
 
 /* Takes over the stored schedule. Returns false if the call contradicts the job's mode. */
@@ -102,7 +95,5 @@ extern bool zkl_call_under_lock(ZklCall *call, ZklRecord *record);
 
 /* Returns the latest tick that is due, when the plan is too late for it. */
 extern int64_t zkl_call_missed_tick(const ZklCall *call);
-
-extern ZklGap zkl_call_gap(const ZklCall *call);
 
 #endif							/* ZKL_CALL_H */

@@ -3,8 +3,8 @@
  * cron.h
  *	  Parse the text of a schedule: five cron fields, a macro, or an interval.
  *
- * This is the grammar of stored schedules; spelling.h accepts more. This file is pure. calendar.h
- * computes the ticks of the result.
+ * cron.c has the grammar of stored schedules. Version 1.2 takes a record with any other for damaged, so
+ * spelling.c translates the spellings of other schedulers. calendar.h computes the ticks.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -70,5 +70,12 @@ extern bool zkl_pattern_parse(const char *text, ZklPattern *pattern, ZklPatternF
 extern void zkl_pattern_normalize(const char *text, char normal[ZKL_SCHEDULE_MAX + 1]);
 
 extern bool zkl_pattern_equal(const ZklPattern *a, const ZklPattern *b);
+
+/*
+ * Parses any string, and sets "stored" to the same schedule in the grammar of cron.c. Returns false,
+ * and sets *fault, if it is not a schedule, or if its meaning differs between schedulers.
+ */
+extern bool zkl_spelling_parse(const char *text, char stored[ZKL_SCHEDULE_MAX + 1], ZklPattern *pattern,
+							   ZklPatternFault *fault);
 
 #endif							/* ZKL_CRON_H */

@@ -18,7 +18,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "backend/job/rules/spelling.h"
+#include "backend/job/rules/cron.h"
 
 #include <string.h>
 

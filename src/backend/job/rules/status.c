@@ -299,7 +299,7 @@ zkl_status_next_tick(const ZklRecord *record, const ZklCalendar *calendar, int64
 bool
 zkl_status_is_off_schedule(const ZklRecord *record, const ZklCalendar *calendar)
 {
-	ZklProgress progress = {.has_last = true, .last = record->last_tick, .has_skip = true, .skipped_to = record->skipped_to};
+	ZklProgress progress = {.last = record->last_tick, .unfinished = ZKL_CALENDAR_NONE, .skipped_to = record->skipped_to};
 
 	/* This verdict does not depend on the current time. */
 	return zkl_calendar_plan(calendar, &progress, false, ZKL_CALENDAR_NONE, ZKL_CALENDAR_NONE).verdict == ZKL_VERDICT_OFF_SCHEDULE;
