@@ -48,9 +48,13 @@ $(BUILD)/test_queue: sim_queue.c
 $(BUILD)/test_near_miss: $(SRC)/common/near_miss.c
 
 # The pure files of scheduled jobs.
-JOB = $(addprefix $(SRC)/backend/job/rules/,calendar.c cron.c record.c spelling.c status.c turns.c)
+JOB = $(addprefix $(SRC)/backend/job/rules/,calendar.c call.c change.c cron.c record.c spelling.c status.c turns.c)
 $(BUILD)/test_calendar $(BUILD)/test_cron $(BUILD)/test_job_record $(BUILD)/test_job_turns: $(JOB:$(SRC)/%.c=$(BUILD)/parts/%.o)
 $(BUILD)/fuzz_jobs: $(JOB)
+
+# The explorer needs speed, so it has no sanitizers.
+$(BUILD)/test_job_explorer: test_job_explorer.c sim_job.c $(JOB) $(SRC)/common/nodedata.c $(SRC)/common/ticks.c $(HEADERS) Makefile | $(BUILD)
+	$(CC) -std=gnu11 -D_GNU_SOURCE -g -O2 $(WARNINGS) -I$(SRC) -o $@ $(filter %.c,$^)
 
 # With parts that can be taken out.
 $(BUILD)/test_etcd_%: UNIT_CFLAGS += -DZKL_ETCD_LEASE_BREAKABLE

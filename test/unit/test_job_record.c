@@ -7,7 +7,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "backend/job/rules/status.h"
+#include "backend/job/rules/call.h"
 #include "check.h"
 
 #define MINUTE	(60 * ZKL_CALENDAR_SECOND)
@@ -204,6 +204,29 @@ test_obstacles(void)
 		  "an attempt that outlasts its timeout is failing");
 }
 
+static const char *
+show(int64_t instant)
+{
+	(void) instant;
+	return "a time";
+}
+
+/* Returns the tick that a call finds missing in a target with this progress. */
+static int64_t
+lacked_tick(ZklRecord record, int64_t last)
+{
+	ZklCall		call;
+
+	zkl_call_init(&call, show);
+	call.calendar = hourly;
+	call.uses_stored = call.has_target = call.has_row = true;
+	call.reading = ZKL_READING_CURRENT;
+	call.progress.last = last;
+	call.progress.unfinished = NONE;
+	(void) zkl_call_before_lock(&call, &record);
+	return call.lacked;
+}
+
 static void
 test_notes(void)
 {
@@ -228,7 +251,7 @@ test_notes(void)
 
 	/* Caller 1 has made these attempts, and caller 2 has another target. */
 	record.last_tick = HOUR;
-	CHECK(zkl_status_target_lacks(&record, 0) && !zkl_status_target_lacks(&record, HOUR), "a target can lack a finished tick");
+	CHECK(lacked_tick(record, 0) == HOUR && lacked_tick(record, HOUR) == NONE, "a target can lack a finished tick");
 	zkl_status_note_lack(&record, 2, "lack", 3 * HOUR);
 	zkl_status_correct(&record, 2 * HOUR, 2, 3 * HOUR);
 	CHECK_INT(record.failures, 2, "another target then does not prove the failed tick done");

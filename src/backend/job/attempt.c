@@ -161,17 +161,10 @@ raise_verdict(ZklAttempt *attempt)
 				 errhint("Call zk_job_run_due, which uses the stored schedule and its first_at.")));
 }
 
-/* The remote transaction of a target has one snapshot. */
-static void
-end_remote_snapshot(const ZklAttempt *attempt)
-{
-	if (attempt->call.has_target)
-		SPI_commit();
-}
-
 /*
  * An answer from slightly old data is that of a slightly earlier call. So current data is read
- * only to write the record, or to report that a schedule is missing.
+ * only to write the record, or to report that a schedule is missing. A commit precedes each further
+ * read of a target, whose remote transaction has one snapshot.
  */
 bool
 zkl_attempt_find_tick(ZklAttempt *attempt)
@@ -189,7 +182,8 @@ zkl_attempt_find_tick(ZklAttempt *attempt)
 			raise_verdict(attempt);
 			return false;
 		}
-		end_remote_snapshot(attempt);
+		if (call->has_target)
+			SPI_commit();
 	}
 
 	zkl_store_peek(store);
@@ -203,7 +197,8 @@ zkl_attempt_find_tick(ZklAttempt *attempt)
 	{
 		do
 		{
-			end_remote_snapshot(attempt);
+			if (call->has_target)
+				SPI_commit();
 			zkl_store_read(store);
 			read_facts(attempt, ZKL_READING_CURRENT);
 			found = zkl_call_before_lock(call, &store->record);

@@ -32,7 +32,7 @@ typedef struct ZklAttempt
 {
 	/* The caller can change these three after zkl_attempt_init(). */
 	ZklCall		call;
-	Oid			target;			/* InvalidOid = none; else SPI is connected */
+	Oid			target;			/* with call.has_target; SPI is then connected */
 	bool		is_client;		/* zk_job_begin */
 
 	const char *name;			/* in the database's encoding */

@@ -233,16 +233,11 @@ zkl_job_begin(PG_FUNCTION_ARGS)
 		answer_anew(fcinfo, answer);
 
 	zkl_row_put_text(&row, answer->outcome);
+	zkl_row_put_instant(&row, answer->token != 0 ? answer->tick : DT_NOBEGIN);
 	if (answer->token != 0)
-	{
-		zkl_row_put(&row, TimestampTzGetDatum(answer->tick));
 		zkl_row_put_int(&row, answer->token);
-	}
 	else
-	{
 		zkl_row_put_null(&row);
-		zkl_row_put_null(&row);
-	}
 	return zkl_row_only(fcinfo, &row);
 }
 

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * command.h
- *	  Parse and execute the command of a job.
+ *	  Parse and execute the command of a job, and restore the session afterwards.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -13,7 +13,8 @@
 #include "datatype/timestamp.h"
 #include "nodes/pg_list.h"
 
-#include "backend/job/session.h"
+/* session.c keeps what one tick leaves in the session from the next tick and from the caller. */
+typedef struct ZklSession ZklSession;
 
 typedef struct ZklCommand
 {
@@ -32,5 +33,35 @@ extern ZklCommand zkl_command_parse(const char *job, const char *source, bool ma
  * tick in "session".
  */
 extern void zkl_command_execute(const ZklCommand *command, TimestampTz tick, ZklSession *session);
+
+/* Starts a call. The result is allocated in the current memory context, which must outlive commits. */
+extern ZklSession *zkl_session_create(void);
+
+/*
+ * Another tick is open. If one has run, this restores the settings, drops the temporary objects
+ * that it created, and commits. Requires a nonatomic SPI connection.
+ */
+extern void zkl_session_reset(ZklSession *session);
+
+/* The command is about to run. Saves the state before the first tick, and restarts statement_timeout. */
+extern void zkl_session_begin_tick(ZklSession *session);
+
+/*
+ * The command has executed this statement. Applies statement_timeout to the next one, or to the
+ * final commit.
+ */
+extern void zkl_session_after_statement(ZklSession *session, const Node *stmt);
+
+/*
+ * The tick is over, and its lock is released. Restores the role, with a commit, and the caller's
+ * statement_timeout. Does nothing outside a tick. Requires a nonatomic SPI connection.
+ */
+extern void zkl_session_end_tick(ZklSession *session);
+
+/*
+ * The same after an error, which the caller must have taken off the error stack and must then
+ * throw again. This can abort the transaction, which ends all SPI connections.
+ */
+extern void zkl_session_abort_tick(ZklSession *session);
 
 #endif							/* ZKL_COMMAND_H */

@@ -100,7 +100,7 @@ read_facts(Operation *op, const ZklRecord *record, int elevel)
 	change->exists = store->exists;
 	change->calendar = has_calendar ? &op->calendar : NULL;
 	change->attempt_runs = record->unreported && zkl_store_queue_has(store, record->token);
-	change->lock_is_taken = !store->exists && store->record.mode == ZKL_JOB_TARGET && zkl_store_queue_has(store, 0);
+	change->lock_is_taken = zkl_change_needs_lock(&store->record, record) && zkl_store_queue_has(store, 0);
 	zkl_tick_progress_for_operator(store->name, &change->last, &unfinished);
 	change->claimed = Max(change->last, unfinished);
 	change->now = GetCurrentTimestamp();

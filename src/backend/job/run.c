@@ -34,7 +34,6 @@
 #include "backend/job/command.h"
 #include "backend/job/mistakes.h"
 #include "backend/job/schedule.h"
-#include "backend/job/session.h"
 #include "backend/job/target.h"
 #include "backend/lock/acquire.h"
 #include "backend/lock/procedure.h"
@@ -94,7 +93,7 @@ try_lock(ZklAttempt *attempt)
 {
 	ZklHold    *hold;
 
-	attempt->call.token = zkl_acquire_for_job(attempt->store.name, OidIsValid(attempt->target));
+	attempt->call.token = zkl_acquire_for_job(attempt->store.name, attempt->call.has_target);
 	if (attempt->call.token == 0)
 	{
 		zkl_attempt_found_busy(attempt);
@@ -266,7 +265,7 @@ run_round(Run *run)
 		if (zkl_attempt_find_tick(attempt))
 		{
 			zkl_session_reset(run->session);
-			more = OidIsValid(attempt->target) ? run_with_target(run) : run_without_target(run);
+			more = attempt->call.has_target ? run_with_target(run) : run_without_target(run);
 			zkl_attempt_release(attempt);
 			zkl_session_end_tick(run->session);
 		}
@@ -324,7 +323,7 @@ check_call(FunctionCallInfo fcinfo, void *arg)
 		zkl_target_check(attempt->target);
 	}
 	run->command = zkl_command_parse(attempt->name, text_to_cstring(PG_GETARG_TEXT_PP(ARG_COMMAND)),
-									 !OidIsValid(attempt->target));
+									 !attempt->call.has_target);
 	zkl_procedure_check_commit(fcinfo, run->procedure, NULL);
 	zkl_attempt_refuse_holder(attempt, psprintf("%s acquires and releases that lock itself.", run->procedure));
 }
@@ -348,10 +347,7 @@ run_ticks(Run *run, FunctionCallInfo fcinfo)
 	zkl_attempt_log_outcome(attempt);
 
 	zkl_row_put_text(&row, run->done != DT_NOBEGIN ? "done" : attempt->call.outcome);
-	if (run->done != DT_NOBEGIN)
-		zkl_row_put(&row, TimestampTzGetDatum(run->done));
-	else
-		zkl_row_put_null(&row);
+	zkl_row_put_instant(&row, run->done);
 	return zkl_row_only(fcinfo, &row);
 }
 

@@ -32,7 +32,7 @@
 #include "utils/lsyscache.h"
 #include "utils/timeout.h"
 
-#include "backend/job/session.h"
+#include "backend/job/command.h"
 #include "common/compat.h"
 
 typedef struct Identity

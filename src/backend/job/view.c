@@ -53,15 +53,6 @@ check_attempt(ZklStore *store)
 }
 
 static void
-put_instant(ZklRow *row, TimestampTz instant)
-{
-	if (TIMESTAMP_NOT_FINITE(instant))
-		zkl_row_put_null(row);
-	else
-		zkl_row_put(row, TimestampTzGetDatum(instant));
-}
-
-static void
 put_duration(ZklRow *row, int64 length)
 {
 	Interval   *interval = palloc0(sizeof(Interval));
@@ -91,22 +82,22 @@ put_job(FunctionCallInfo fcinfo, ZklStore *store)
 
 	zkl_row_put_lock_name(&row, store->name);
 	zkl_row_put_text(&row, state.name);
-	put_instant(&row, record->last_tick);
-	put_instant(&row, has_calendar ? zkl_status_next_tick(record, &calendar, now) : DT_NOBEGIN);
-	put_instant(&row, record->unreported ? record->tick : DT_NOBEGIN);
+	zkl_row_put_instant(&row, record->last_tick);
+	zkl_row_put_instant(&row, has_calendar ? zkl_status_next_tick(record, &calendar, now) : DT_NOBEGIN);
+	zkl_row_put_instant(&row, record->unreported ? record->tick : DT_NOBEGIN);
 	zkl_row_put_text(&row, record->caller);
-	put_instant(&row, record->started_at);
+	zkl_row_put_instant(&row, record->started_at);
 	put_duration(&row, record->duration);
 	zkl_row_put(&row, Int32GetDatum((int32) Min(record->failures, PG_INT32_MAX)));
 	zkl_row_put_text(&row, state.reason != NULL ? state.reason : record->error);
-	put_instant(&row, state.reason != NULL ? DT_NOBEGIN : record->error_at);
+	zkl_row_put_instant(&row, state.reason != NULL ? DT_NOBEGIN : record->error_at);
 	zkl_row_put_text(&row, record->schedule);
 	zkl_row_put_text(&row, record->zone);
 	zkl_row_put_text(&row, store->invalid ? "" : zkl_job_modes[record->mode]);
 	put_duration(&row, record->max_delay);
 	put_duration(&row, record->timeout);
-	put_instant(&row, record->first_at);
-	put_instant(&row, record->skipped_to);
+	zkl_row_put_instant(&row, record->first_at);
+	zkl_row_put_instant(&row, record->skipped_to);
 	put_duration(&row, record->retry_delay);
 	if (record->max_attempts > 0)
 		zkl_row_put(&row, Int32GetDatum((int32) record->max_attempts));

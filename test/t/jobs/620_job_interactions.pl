@@ -73,6 +73,13 @@ $s->query(q{SELECT zk_job_schedule('migrated', '1 day'), zk_job_add_tick('migrat
 unlike($other->query(q{SELECT zk_job_schedule('migrated', '1 hour', first_at => now()); COMMIT}), qr/cannot run|ERROR/, 'a change in an older transaction');
 is($s->query(due('migrated', 'retry')) . job($node_b, 'migrated', 'state'), 'not due|idle', 'is not stopped by a tick that ran meanwhile');
 
+$s->query('SELECT pg_advisory_lock(1)');
+$other->send(call_job('adopted', 'CALL gate(); SELECT 1/0', 'retry => false'));
+$node_a->poll_query_until('postgres', 'SELECT count(*) = 1 FROM pg_locks WHERE NOT granted');
+$s->query(schedule_hourly('adopted') . ';' . due('adopted', 'retry') . '; SELECT pg_advisory_unlock(1)');
+$other->wait;
+is($s->query(due('adopted', 'retry')) . job($node_b, 'adopted', 'state'), 'not due|failing', 'a change of mode does not hide how a tick without retry ends');
+
 # The broken server a always calls first. An added tick stands for the next one.
 foreach my $case ([ fails => 'SELECT 1/0' ], [ dies => 'SELECT pg_terminate_backend(pg_backend_pid())' ])
 {

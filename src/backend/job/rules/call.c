@@ -69,11 +69,17 @@ plan_within_stored(ZklCall *call, const ZklRecord *record)
 	return false;
 }
 
+static bool
+target_is_behind(const ZklCall *call, const ZklRecord *record)
+{
+	return call->has_target && record->mode == ZKL_JOB_TARGET && call->progress.last < record->last_tick;
+}
+
 /* A change of mode skips the ticks of the old one. */
 bool
 zkl_call_needs_claimed(const ZklCall *call, const ZklRecord *record)
 {
-	return call->has_target && zkl_status_target_lacks(record, call->progress.last) && record->last_tick <= zkl_status_excluded(record);
+	return target_is_behind(call, record) && record->last_tick <= zkl_status_excluded(record);
 }
 
 /* Corrects the record by the progress. A target without a row says nothing about its work. */
@@ -82,7 +88,7 @@ apply_progress(ZklCall *call, ZklRecord *record)
 {
 	uint32_t	caller = zkl_turns_caller(call->caller);
 	bool		of_other_mode = zkl_call_needs_claimed(call, record) && record->last_tick <= call->claimed;
-	bool		lacks = call->has_target && zkl_status_target_lacks(record, call->progress.last) && !of_other_mode;
+	bool		lacks = target_is_behind(call, record) && !of_other_mode;
 
 	call->unmarked = lacks && !call->has_row && (call->unmarked || call->reading != ZKL_READING_SAME_SNAPSHOT);
 	if (lacks && !call->has_row)

@@ -100,49 +100,34 @@ replace_ticks(const ZklChange *change, ZklRecord *record, const ZklDefinition *d
 	return record->first_at >= definition->transaction_start;
 }
 
-/* Would the new mode run a tick up to "started"? It finds those up to "known" itself. */
-static bool
-would_repeat(ZklChange *change, const ZklRecord *record, const ZklCalendar *calendar, int64_t started, int64_t known)
-{
-	change->tick = zkl_calendar_next_open(calendar, zkl_later(record->skipped_to, known), change->now);
-	change->latest = started;
-	return change->tick <= started;
-}
-
 /* Keeps the new ticks clear of those that have started. Returns false if one of them is open. */
 static bool
 exclude_started(ZklChange *change, ZklRecord *record, const ZklRecord *old, const ZklCalendar *calendar)
 {
 	bool		to_target = record->mode == ZKL_JOB_TARGET;
+	bool		moves = to_target != (old->mode == ZKL_JOB_TARGET);
 	int64_t		started = zkl_status_started(old);
 
 	if (!change->exists && !to_target)
 		record->last_tick = change->last;
-	else if (!change->exists && change->claimed != NONE)
-	{
-		/*
-		 * Only the tick record is left. An attempt of the removed schedule
-		 * may be about to claim a later tick, unless its lock was free.
-		 */
-		started = change->claimed;
-		if (would_repeat(change, record, calendar, change->lock_is_taken ? zkl_later(started, change->now) : started, NONE))
-			return false;
-	}
 	else if (record->mode == old->mode)
 		started = zkl_earlier(started, zkl_status_excluded(old));
 	else
 	{
 		if (old->mode != ZKL_JOB_TARGET)
 			started = zkl_later(started, change->claimed);
-		if ((to_target || old->mode == ZKL_JOB_TARGET) && would_repeat(change, record, calendar, started, to_target ? NONE : change->last))
+
+		/* An attempt of a removed schedule may yet claim a later tick. */
+		if (started != NONE && zkl_change_needs_lock(record, old) && change->lock_is_taken)
+			started = zkl_later(started, change->now);
+		change->latest = started;
+		change->tick = zkl_calendar_next_open(calendar, zkl_later(record->skipped_to, to_target ? NONE : change->last), change->now);
+		if (moves && change->tick <= started)
 			return false;
-		if (started > change->claimed)
+		if ((moves && started > change->claimed) || (old->mode == ZKL_JOB_NO_RETRY && record->unreported))
 			record->floor = zkl_later(record->floor, started);
 
-		/*
-		 * The new mode would take the record of a failed tick for its
-		 * success.
-		 */
+		/* The new mode would take the record of a failed tick as done. */
 		if (old->mode == ZKL_JOB_NO_RETRY && !record->unreported)
 			record->token = 0;
 	}
@@ -183,16 +168,19 @@ note_loss(ZklChange *change, ZklRecord *record, const ZklDefinition *definition)
 {
 	const ZklRecord *old = definition->old;
 	int64_t		tick = next_given_up(change, record, definition, position(change, old));
+	bool		only_running;
 
 	if (zkl_status_has_extra(old) &&
 		(!has_same_ticks(old, record) || (zkl_calendar_closes_at(change->calendar, old->extra) > change->now &&
 										  zkl_calendar_closes_at(&definition->calendar, old->extra) <= change->now)))
 		tick = old->extra;
-	change->running = change->given_up = NONE;
-	if (record->unreported && record->tick == tick && next_given_up(change, record, definition, tick) == NONE)
-		note(change, record, "changed the schedule while tick", change->running = tick, "was running; it is not tried again");
+	only_running = record->unreported && record->tick == tick && next_given_up(change, record, definition, tick) == NONE;
+	change->running = only_running ? tick : NONE;
+	change->given_up = only_running ? NONE : tick;
+	if (only_running)
+		note(change, record, "changed the schedule while tick", tick, "was running; it is not tried again");
 	else if (tick != NONE)
-		note(change, record, "changed the schedule, and gave up the due ticks from", change->given_up = tick, "on");
+		note(change, record, "changed the schedule, and gave up the due ticks from", tick, "on");
 }
 
 ZklChangeError
@@ -291,8 +279,9 @@ zkl_change_add_tick(ZklChange *change, ZklRecord *record)
 	if (change->now <= change->latest)
 		return ZKL_CHANGE_TOO_EARLY;
 	missed = zkl_status_has_extra(record) ? record->extra : zkl_calendar_next(change->calendar, position(change, record));
-	if (missed <= change->now)
-		note(change, record, "added a tick, and gave up the missed ticks from", change->given_up = missed, "on");
+	change->given_up = missed <= change->now ? missed : NONE;
+	if (change->given_up != NONE)
+		note(change, record, "added a tick, and gave up the missed ticks from", missed, "on");
 	record->skipped_to = record->extra = change->tick = change->added = change->now;
 	return ZKL_CHANGE_OK;
 }

@@ -37,7 +37,7 @@ typedef struct ZklChange
 	bool		exists;			/* the job record */
 	const ZklCalendar *calendar;	/* of that record; NULL without one */
 	bool		attempt_runs;	/* its unreported attempt holds the lock */
-	bool		lock_is_taken;	/* by any client; needed only without a record */
+	bool		lock_is_taken;	/* by any client, if needed */
 	int64_t		last;			/* of the tick record */
 	int64_t		claimed;		/* its latest tick, also an unfinished one */
 	int64_t		now;
@@ -61,6 +61,13 @@ typedef struct ZklDefinition
 } ZklDefinition;
 
 extern void zkl_change_init(ZklChange *change, const char *user, ZklShowInstant show);
+
+/* A record that has seen no attempt can be younger than one that is running. */
+static inline bool
+zkl_change_needs_lock(const ZklRecord *record, const ZklRecord *old)
+{
+	return record->mode == ZKL_JOB_TARGET && old->mode != ZKL_JOB_TARGET && old->tick == ZKL_CALENDAR_NONE;
+}
 
 /* "record" is the old one with the new settings, of which at least one differs. */
 extern ZklChangeError zkl_change_schedule(ZklChange *change, ZklRecord *record, const ZklDefinition *definition);

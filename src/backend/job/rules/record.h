@@ -75,9 +75,8 @@ typedef struct ZklRecord
 	int64_t		skipped_to;		/* no regular tick up to here starts */
 	int64_t		extra;			/* an added tick that is not done; the skip
 								 * ends there */
-	int64_t		floor;			/* the latest tick of an earlier mode, while
-								 * the progress lacks it; no skip is undone
-								 * below it */
+	int64_t		floor;			/* a tick of an earlier mode, until a later
+								 * one is done; no skip is undone below it */
 
 	/* The latest attempt. */
 	int64_t		token;			/* of its lock; 0 = there was none */

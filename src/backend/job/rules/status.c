@@ -48,13 +48,13 @@ set_error(ZklRecord *record, const char *text)
 
 /*
  * In mode "no retry", a tick is recorded before its work, so the progress proves nothing. A tick
- * before first_at can be from that mode too.
+ * before first_at, or up to the floor, can be from that mode too.
  */
 static bool
 attempt_is_proven_done(const ZklRecord *record)
 {
 	return record->mode != ZKL_JOB_NO_RETRY && record->token != 0 && record->tick <= record->last_tick &&
-		(record->tick >= record->first_at || record->tick == record->extra);
+		record->tick > record->floor && (record->tick >= record->first_at || record->tick == record->extra);
 }
 
 /* Do the failures belong to another caller? One that has stopped failing has no claim to them. */
@@ -232,12 +232,6 @@ zkl_status_note_recurring(ZklRecord *record, const char *text, int64_t now)
 		zkl_status_note(record, text, now);
 }
 
-bool
-zkl_status_target_lacks(const ZklRecord *record, int64_t last_tick)
-{
-	return record->mode == ZKL_JOB_TARGET && record->last_tick > last_tick;
-}
-
 void
 zkl_status_note_lack(ZklRecord *record, uint32_t caller, const char *text, int64_t now)
 {
@@ -252,7 +246,7 @@ void
 zkl_status_correct(ZklRecord *record, int64_t last_tick, uint32_t caller, int64_t now)
 {
 	set_last_tick(record, last_tick);
-	if (last_tick >= record->floor)
+	if (last_tick > record->floor)
 		record->floor = ZKL_CALENDAR_NONE;
 	if ((record->unreported || record->failures > 0) && attempt_is_proven_done(record) && !has_other_owner(record, caller, now))
 		note_success(record, caller, now);

@@ -75,12 +75,9 @@ extern void zkl_status_note(ZklRecord *record, const char *text, int64_t now);
 /* The same for a text that can recur with every call. An error of the last minute stays. */
 extern void zkl_status_note_recurring(ZklRecord *record, const char *text, int64_t now);
 
-/* Does a target with this progress lack the record's last tick? That can be from another mode. */
-extern bool zkl_status_target_lacks(const ZklRecord *record, int64_t last_tick);
-
 /*
- * Notes that this caller's target does. The callers may have different targets, so the success of
- * one no longer ends the failures of another.
+ * Notes that this caller's target lacks the last tick. The callers may have different targets, so the
+ * success of one no longer ends the failures of another.
  */
 extern void zkl_status_note_lack(ZklRecord *record, uint32_t caller, const char *text, int64_t now);
 

@@ -1,0 +1,71 @@
+# The explorer of test/unit searches one step deeper than in the gate. It must also notice each of
+# these faults when that is put into a copy of the rules.
+#
+# EXPLORER_DEPTH (default 5) is the depth. Each further step takes ten times the time and the memory.
+#
+# Either coordinator will do.
+
+use strict;
+use warnings;
+
+use File::Basename qw(basename);
+use IPC::Run;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+my $dir = PostgreSQL::Test::Utils::tempdir();
+my @compile = ($ENV{CC} // 'cc', qw(-std=gnu11 -D_GNU_SOURCE -O2 -Isrc));
+
+# Each has the number of the rule that it breaks, a file, a text there, and its replacement.
+my %faults = (
+	'undoing a skip uncovers an added tick' =>
+	  [ 3, 'change.c', '{record->last_tick, change->last, change->claimed,', '{may_have_tick ? NONE : record->last_tick,' ],
+	'undoing a skip opens the ticks of a target' => [ 1, 'change.c', 'lowest = zkl_later(lowest, record->floor);', '(void) 0;' ],
+	'max_attempts prevents a takeover' => [ 4, 'call.c', ' || record->max_attempts > 0;', ';' ],
+	'a skip hides a lost tick' => [ 5, 'call.c', ' && record->last_tick <= call->claimed;', ';' ],
+	'zk_job_unschedule drops a tick in silence' => [ 2, 'change.c', 'due <= change->now ? due : NONE', 'NONE' ],
+	'a new timeout applies to the running attempt' => [ 6, 'status.c', 'record->attempt_timeout > 0 && now - record->started_at > record->attempt_timeout',
+		'record->timeout > 0 && now - record->started_at > record->timeout' ],
+	'a committed tick stays skipped' => [ 6, 'status.c', 'tick == record->tried_tick &&', 'false &&' ],
+	'a target without marks repeats ticks' => [ 1, 'call.c', 'call->error = ZKL_CALL_NO_ROW;', '(void) 0;' ],
+	'a key is not stored' => [ 7, 'record.c', '&& record->unreported && *number != record->timeout', '&& false' ]);
+
+sub object
+{
+	my ($source) = @_;
+	my $object = "$dir/" . basename($source) . '.o';
+	system(@compile, '-c', '-o', $object, $source) == 0 or die "cannot compile $source";
+	return $object;
+}
+my %objects = map { (basename($_) => object($_)) } glob('src/backend/job/rules/*.c'),
+  qw(src/common/nodedata.c src/common/ticks.c test/unit/sim_job.c test/unit/test_job_explorer.c);
+
+# Returns the output of the explorer that these objects make.
+sub explore
+{
+	my ($objects, @arguments) = @_;
+	system(@compile, '-o', "$dir/explorer", values %$objects) == 0 or die 'cannot link the explorer';
+	IPC::Run::run([ "$dir/explorer", @arguments ], '>', \my $output);
+	return $output;
+}
+
+foreach my $name (sort keys %faults)
+{
+	my ($rule, $file, $right, $wrong) = @{ $faults{$name} };
+	my $source = slurp_file("src/backend/job/rules/$file");
+	$source =~ s/\Q$right\E/$wrong/ or die "$file no longer has the text for the fault: $name";
+	unlink "$dir/faulty.c";
+	append_to_file("$dir/faulty.c", $source);
+	my $output = explore({ %objects, $file => object("$dir/faulty.c") }, 4, $rule);
+	my ($broken) = $output =~ /^not ok $rule - (.*)$/m;
+	ok(defined $broken, "the gate's depth finds: $name");
+	note $output =~ /^# (broken: \Q$broken\E\n(?:#   .*\n)+)/m if defined $broken;
+}
+
+my $depth = $ENV{EXPLORER_DEPTH} // 5;
+my $output = explore(\%objects, $depth);
+like($output, qr/^# depth $depth: \d+ states.*^1\.\.\d+$/ms, "the search reaches depth $depth");
+unlike($output, qr/^not ok/m, 'and no sequence breaks a rule');
+note $output =~ /^# (depth $depth.*)$/m;
+
+done_testing();

@@ -1,0 +1,614 @@
+/*-------------------------------------------------------------------------
+ *
+ * sim_job.c
+ *	  One job in memory: its coordinator, target, callers and operator.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "sim_job.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "backend/job/rules/change.h"
+
+/* ------------------------------------------------------------------------
+ * Time, and the account of the ticks
+ * ------------------------------------------------------------------------
+ */
+
+static int64_t
+utc(int64_t instant, void *zone, int64_t *until)
+{
+	(void) instant;
+	(void) zone;
+	*until = ZKL_CALENDAR_NEVER;
+	return 0;
+}
+
+static const char *
+show(int64_t instant)
+{
+	static char text[24];
+
+	snprintf(text, sizeof(text), "%" PRId64, (instant - START) / SECOND);
+	return text;
+}
+
+static int
+period_of(const ZklRecord *record)
+{
+	return record->schedule[0] == '4' ? 45 : 60;
+}
+
+ZklCalendar
+sim_calendar(const ZklRecord *record)
+{
+	ZklCalendar calendar = {.max_delay = record->max_delay, .offset_at = utc};
+
+	calendar.pattern.every.elapsed = period_of(record) * MINUTE;
+	calendar.first_at = record->first_at != NONE ? record->first_at : 0;
+	return calendar;
+}
+
+void
+sim_init(World *w)
+{
+	memset(w, 0, sizeof(*w));
+	zkl_record_init(&w->record);
+	w->is.now = START;
+	w->is.target_tick = w->is.limited = NONE;
+}
+
+/* Returns the account of a tick, which it opens if necessary. */
+static Tick *
+tick_at(World *w, int64_t at)
+{
+	int			i = 0;
+
+	while (i < w->is.nticks && w->ticks[i].at < at)
+		i++;
+	if (i == w->is.nticks || w->ticks[i].at != at)
+	{
+		if (w->is.nticks == MAX_TICKS)
+			abort();
+		memmove(&w->ticks[i + 1], &w->ticks[i], (size_t) (w->is.nticks++ - i) * sizeof(Tick));
+		memset(&w->ticks[i], 0, sizeof(Tick));
+		w->ticks[i].at = at;
+	}
+	return &w->ticks[i];
+}
+
+void
+sim_wait_until(World *w, int64_t instant)
+{
+	ZklCalendar calendar = sim_calendar(&w->record);
+
+	for (int64_t at = w->is.now; w->is.exists && (at = zkl_calendar_next(&calendar, at)) <= instant;)
+		tick_at(w, at)->owed = true;
+	w->is.now = instant;
+}
+
+static int64_t
+last_over(const World *w)
+{
+	return w->tick_record.has_over ? w->tick_record.over : NONE;
+}
+
+static int64_t
+last_claimed(const World *w)
+{
+	return w->tick_record.has_unfinished ? w->tick_record.unfinished : last_over(w);
+}
+
+static bool
+attempt_runs(const World *w)
+{
+	return w->is.phase != PHASE_NONE && w->record.unreported && w->record.token == w->attempt.token;
+}
+
+/* As view.c does. */
+void
+sim_view(const World *w, Row *row)
+{
+	ZklCalendar calendar = sim_calendar(&w->record);
+
+	row->record = w->record;
+	if (!attempt_runs(w))
+		zkl_status_abandon(&row->record);
+	zkl_status_settle_extra(&row->record);
+	row->state = zkl_status_state(&row->record, &calendar, w->is.now);
+	row->next_tick = zkl_status_next_tick(&row->record, &calendar, w->is.now);
+}
+
+/* ------------------------------------------------------------------------
+ * Callers
+ * ------------------------------------------------------------------------
+ */
+
+static void
+read_facts(World *w, ZklCall *call)
+{
+	ZklProgress *progress = &call->progress;
+
+	call->stored = sim_calendar(&w->record);
+	call->reading = ZKL_READING_CURRENT;
+	call->now = w->is.now;
+	if (!zkl_call_join(call, &w->record) || !zkl_call_needs_progress(call, &w->record))
+		return;
+	progress->last = call->has_target ? w->is.target_tick : last_over(w);
+	progress->unfinished = !call->has_target && w->tick_record.has_unfinished ? w->tick_record.unfinished : NONE;
+	call->has_row = w->is.target_has_row;
+	if (zkl_call_needs_claimed(call, &w->record))
+		call->claimed = last_claimed(w);
+	w->seen.read_progress = true;
+}
+
+/* Tokens are only compared for equality, so the lowest unused one keeps the states few. */
+static int64_t
+new_token(const ZklRecord *record)
+{
+	int64_t		token = 1;
+
+	while (token == record->token || token == record->error_token)
+		token++;
+	return token;
+}
+
+bool
+sim_begin(World *w, const char *caller)
+{
+	ZklCall		call;
+	bool		tries_lock;
+
+	zkl_call_init(&call, show);
+	call.uses_stored = true;
+	call.has_target = w->record.mode == ZKL_JOB_TARGET;
+	memcpy(call.caller, caller, strlen(caller));
+	read_facts(w, &call);
+	tries_lock = zkl_call_before_lock(&call, &w->record);
+	if (tries_lock && w->is.phase != PHASE_NONE)
+		zkl_call_found_busy(&call, &w->record);
+	else if (tries_lock)
+	{
+		call.token = new_token(&w->record);
+		do
+			read_facts(w, &call);
+		while (!zkl_call_under_lock(&call, &w->record));
+	}
+
+	if (call.limited != NONE)
+		w->is.limited = call.limited;
+	w->seen.told_of_lack |= call.lacked != NONE;
+	w->seen.warned |= call.lacked != NONE;
+	w->seen.refused = call.error == ZKL_CALL_NO_ROW;
+	w->seen.stopped = call.error != ZKL_CALL_OK && !w->seen.refused;
+	w->seen.busy = !call.started && strcmp(call.outcome, "busy") == 0;
+	if (call.started)
+	{
+		w->attempt = call;
+		w->is.phase = PHASE_RECORDED;
+		w->is.attempt_timeout = w->record.timeout;
+	}
+	return call.started;
+}
+
+/* The report is applied twice, as after a lost reply. */
+static void
+report(World *w, ZklEnding ending)
+{
+	const ZklCall *call = &w->attempt;
+	ZklReport	end = {.ending = ending, .token = call->token, .caller = zkl_turns_caller(call->caller), .now = w->is.now};
+
+	end.duration = zkl_later(w->is.now - call->now, 1);
+	end.tick_is_over = ending == ZKL_ENDING_DONE || (call->mode == ZKL_JOB_NO_RETRY && w->is.phase >= PHASE_WORKING);
+	end.error = "error";
+	for (int i = 0; i < 2 && !w->is.orphan; i++)
+	{
+		zkl_status_report(&w->record, &end);
+		if (zkl_status_enforce_limit(&w->record))
+			w->is.limited = w->record.tick;
+	}
+}
+
+/* The manual promises no warning for the first run of a job without a skip. */
+static void
+warn_of_gap(World *w)
+{
+	const ZklPlan *plan = &w->attempt.plan;
+	const ZklProgress *progress = &w->attempt.progress;
+	bool		first_run = progress->last == NONE && progress->unfinished == NONE && progress->skipped_to == NONE;
+
+	if (first_run || plan->abandoned != NONE || plan->abandoned_extra != NONE || plan->skipped > 0)
+		for (int i = 0; w->ticks[i].at < plan->tick; i++)
+			w->ticks[i].owed = false;
+}
+
+/* Takes the tick in the tick record or the target. Otherwise the attempt ends. */
+static void
+claim(World *w)
+{
+	const ZklCall *call = &w->attempt;
+	bool		retry = call->mode == ZKL_JOB_RETRY;
+	Tick	   *tick = tick_at(w, call->plan.tick);
+	ZklTickState state = zkl_ticks_look(&w->tick_record, tick->at, retry);
+
+	if (call->has_target ? tick->at <= w->is.target_tick : state == ZKL_TICK_OVER)
+	{
+		report(w, ZKL_ENDING_VOID);
+		w->is.phase = PHASE_NONE;
+		return;
+	}
+	if (!call->has_target && state != ZKL_TICK_FREE && w->tick_record.unfinished >= tick->at)
+	{
+		w->seen.stopped = true;
+		sim_end(w, FAILS);
+		return;
+	}
+	w->is.phase = PHASE_WORKING;
+	w->seen.repeated |= tick->over && !tick->forgotten;
+	if (call->has_target)
+		return;
+	zkl_ticks_claim(&w->tick_record, tick->at, retry, 0, "");
+	warn_of_gap(w);
+	tick->over |= !retry;
+	tick->owed &= retry;
+}
+
+static void
+commit(World *w)
+{
+	Tick	   *tick = tick_at(w, w->attempt.plan.tick);
+
+	if (w->attempt.has_target)
+	{
+		w->is.target_tick = tick->at;
+		w->is.target_has_row = tick->in_target = true;
+		w->is.loss_untold = false;
+		tick->forgotten |= w->is.orphan;
+	}
+	else if (w->attempt.mode == ZKL_JOB_RETRY)
+		zkl_ticks_finish(&w->tick_record);
+	tick->over = true;
+	tick->owed = false;
+	if (w->is.failure == FAILURE_YES)
+		w->is.failure = FAILURE_UNKNOWN;
+	w->is.phase = PHASE_COMMITTED;
+	w->seen.finished = tick->at;
+}
+
+void
+sim_advance(World *w, Phase phase)
+{
+	if (w->is.phase == PHASE_RECORDED && phase >= PHASE_WORKING)
+		claim(w);
+	if (w->is.phase == PHASE_WORKING && phase >= PHASE_COMMITTED)
+		commit(w);
+}
+
+static Failure
+failure_after(const World *w, Ending ending)
+{
+	/* zk_jobs may or may not find out that the attempt has committed. */
+	if (ending != SUCCEEDS)
+		return w->is.phase == PHASE_COMMITTED || w->is.floor_lost ? FAILURE_UNKNOWN : FAILURE_YES;
+
+	/* After a loss, callers may have different targets and separate failures. */
+	return w->is.target_has_lost && w->is.failure != FAILURE_NO ? FAILURE_UNKNOWN : FAILURE_NO;
+}
+
+void
+sim_end(World *w, Ending ending)
+{
+	if (w->is.phase == PHASE_NONE)
+		return;
+	if (ending != DIES)
+		report(w, ending == SUCCEEDS ? ZKL_ENDING_DONE : ZKL_ENDING_FAILED);
+	if (ending == SUCCEEDS && w->attempt.has_target)
+		warn_of_gap(w);
+
+	w->seen.warned |= ending != SUCCEEDS && !w->is.orphan;
+	if (!w->is.orphan)
+		w->is.failure = failure_after(w, ending);
+	w->is.phase = PHASE_NONE;
+	w->is.orphan = false;
+}
+
+void
+sim_call(World *w, const char *caller, Phase phase, Ending ending)
+{
+	if (!sim_begin(w, caller))
+		return;
+	sim_advance(w, phase);
+	sim_end(w, ending);
+}
+
+/* ------------------------------------------------------------------------
+ * The operator
+ *
+ * Each change takes a second. It is then made again, as after a lost reply,
+ * which must leave the record and the warning as they are.
+ * ------------------------------------------------------------------------
+ */
+
+typedef struct Operation
+{
+	ZklChange	change;
+	ZklCalendar calendar;
+	uint64_t	first_result;
+} Operation;
+
+static void
+begin_operation(World *w, Operation *op)
+{
+	sim_wait_until(w, w->is.now + SECOND);
+	zkl_change_init(&op->change, "operator", show);
+	op->first_result = 0;
+}
+
+static ZklChange *
+read_for_change(const World *w, Operation *op)
+{
+	op->calendar = sim_calendar(&w->record);
+	op->change.exists = w->is.exists;
+	op->change.calendar = w->is.exists ? &op->calendar : NULL;
+	op->change.attempt_runs = attempt_runs(w);
+	op->change.lock_is_taken = w->is.phase != PHASE_NONE;
+	op->change.last = last_over(w);
+	op->change.claimed = last_claimed(w);
+	op->change.now = w->is.now;
+	return &op->change;
+}
+
+/* Returns true after the second pass. */
+static bool
+end_pass(World *w, Operation *op)
+{
+	uint64_t	result = sim_hash_record(&w->record) + (uint64_t) op->change.given_up;
+
+	w->seen.warned |= op->change.given_up != NONE || op->change.running != NONE;
+	if (op->first_result == 0)
+	{
+		op->first_result = result;
+		return false;
+	}
+	w->seen.unsteady |= result != op->first_result;
+	return true;
+}
+
+Settings
+sim_settings(const World *w)
+{
+	Settings	settings = {period_of(&w->record), w->record.mode, w->record.max_delay, w->record.timeout, NONE, w->is.now};
+
+	return settings;
+}
+
+/* An unchanged call decides nothing, so there is no second pass. */
+void
+sim_schedule(World *w, Settings settings)
+{
+	ZklRecord	record = w->record;
+	ZklDefinition definition = {.old = &w->record, .has_first_at = settings.first_at != NONE, .transaction_start = settings.transaction_start};
+	Operation	op;
+
+	begin_operation(w, &op);
+	snprintf(record.schedule, sizeof(record.schedule), "%s", settings.period == 45 ? "45 minutes" : "60 minutes");
+	snprintf(record.zone, sizeof(record.zone), "UTC");
+	record.mode = settings.mode;
+	record.max_delay = settings.max_delay;
+	record.timeout = settings.timeout;
+	if (definition.has_first_at)
+		record.first_at = settings.first_at;
+	definition.calendar = sim_calendar(&record);
+	if (zkl_change_schedule(read_for_change(w, &op), &record, &definition) != ZKL_CHANGE_OK)
+		return;
+	w->is.loss_untold &= record.mode == ZKL_JOB_TARGET;
+	if (record.mode == ZKL_JOB_NO_RETRY)
+		w->is.limited = NONE;
+	if (settings.first_at == w->is.now || w->is.nticks == 0)
+		tick_at(w, settings.first_at)->owed = true;
+	w->is.exists = true;
+	w->record = record;
+	(void) end_pass(w, &op);
+}
+
+/* Afterwards only the target knows its ticks, and the last tick need not be in the next schedule. */
+void
+sim_unschedule(World *w)
+{
+	Operation	op;
+
+	begin_operation(w, &op);
+	zkl_change_unschedule(read_for_change(w, &op), &w->record);
+	(void) end_pass(w, &op);
+	w->seen.warned |= op.change.added != NONE;
+	zkl_record_init(&w->record);
+	for (int i = 0; i < w->is.nticks; i++)
+		w->ticks[i].forgotten |= w->ticks[i].in_target;
+
+	/*
+	 * Nothing at all is left of a first attempt that has yet to claim its
+	 * tick.
+	 */
+	if (w->is.phase == PHASE_RECORDED && last_claimed(w) == NONE)
+		tick_at(w, w->attempt.plan.tick)->forgotten = true;
+	w->is.exists = w->is.loss_untold = false;
+	w->is.orphan = w->is.phase != PHASE_NONE;
+	w->is.may_be_off = true;
+	w->is.failure = FAILURE_NO;
+}
+
+/* ZKL_CALENDAR_NEVER stands for the current time. */
+void
+sim_skip(World *w, int64_t up_to)
+{
+	Operation	op;
+
+	begin_operation(w, &op);
+	up_to = zkl_earlier(up_to, w->is.now);
+	do
+		zkl_change_skip(read_for_change(w, &op), &w->record, up_to);
+	while (!end_pass(w, &op));
+
+	/* The operator has asked for it, so only an open tick needs a warning. */
+	for (int i = 0; i < w->is.nticks; i++)
+		if (w->ticks[i].at <= up_to && zkl_calendar_closes_at(&op.calendar, w->ticks[i].at) <= w->is.now)
+			w->ticks[i].owed = false;
+	if (w->is.failure == FAILURE_YES && up_to != NONE)
+		w->is.failure = FAILURE_UNKNOWN;
+}
+
+void
+sim_add_tick(World *w)
+{
+	Operation	op;
+
+	begin_operation(w, &op);
+	do
+	{
+		ZklRecord	record = w->record;
+
+		w->seen.stopped = zkl_change_add_tick(read_for_change(w, &op), &record) != ZKL_CHANGE_OK;
+		if (w->seen.stopped || op.change.tick != op.change.added)
+			return;
+		w->record = record;
+	} while (!end_pass(w, &op));
+	tick_at(w, op.change.added)->owed = true;
+	tick_at(w, op.change.added)->added = true;
+}
+
+/* ------------------------------------------------------------------------
+ * Faults
+ * ------------------------------------------------------------------------
+ */
+
+void
+sim_repair_marks(World *w)
+{
+	w->is.target_has_row = true;
+	w->is.target_tick = NONE;
+	for (int i = 0; i < w->is.nticks; i++)
+		if (w->ticks[i].in_target)
+			w->is.target_tick = w->ticks[i].at;
+}
+
+/* Does the job record know that the target had this tick? A later one of the tick record hides that. */
+static bool
+is_recorded_for_target(const World *w, int64_t at)
+{
+	return w->record.mode == ZKL_JOB_TARGET && w->record.last_tick >= at && w->record.last_tick > last_claimed(w);
+}
+
+/* The target loses its last tick with its work, which ends a transaction that is open there. */
+bool
+sim_restore_target(World *w)
+{
+	Tick	   *tick;
+
+	if (w->is.target_tick == NONE || w->is.phase > PHASE_RECORDED)
+		return false;
+	tick = tick_at(w, w->is.target_tick);
+	w->is.loss_untold = is_recorded_for_target(w, tick->at);
+	w->is.target_has_lost = true;
+	tick->in_target = tick->over = false;
+	sim_repair_marks(w);
+
+	/* The tick before it can be an added one, or one of another schedule. */
+	w->is.may_be_off = true;
+	return true;
+}
+
+/* The target keeps its work, and loses the job's row. */
+bool
+sim_lose_marks(World *w)
+{
+	if (w->is.target_tick == NONE || w->is.phase != PHASE_NONE)
+		return false;
+	w->is.loss_untold = is_recorded_for_target(w, w->is.target_tick);
+	for (int i = 0; i < w->is.nticks; i++)
+		w->ticks[i].forgotten |= w->ticks[i].in_target && !is_recorded_for_target(w, w->ticks[i].at);
+	w->is.target_has_lost = true;
+	w->is.target_has_row = false;
+	w->is.target_tick = NONE;
+	return true;
+}
+
+/* At worst, version 1.2 drops every later key but "extra". */
+bool
+sim_rewrite_by_old_server(World *w)
+{
+	ZklRecord  *record = &w->record;
+	uint64_t	before = sim_hash_record(record);
+
+	/* The rules that need these keys then promise no more than version 1.3. */
+	for (int i = 0; i < w->is.nticks; i++)
+		w->ticks[i].forgotten |= w->ticks[i].at <= record->floor && w->ticks[i].at > last_claimed(w);
+	if (attempt_runs(w))
+		w->is.attempt_timeout = record->timeout;
+	if (record->floor != NONE && w->is.failure == FAILURE_YES)
+		w->is.failure = FAILURE_UNKNOWN;
+	w->is.limited = NONE;
+	w->is.floor_lost |= record->floor != NONE;
+
+	zkl_record_clear_retry(record);
+	record->owner = 0;
+	record->floor = NONE;
+	record->attempt_timeout = record->timeout;
+	return sim_hash_record(record) != before;
+}
+
+/* ------------------------------------------------------------------------
+ * Hashes
+ * ------------------------------------------------------------------------
+ */
+
+static uint64_t
+mix(uint64_t hash, const void *bytes, size_t size)
+{
+	for (size_t i = 0; i < size; i += sizeof(uint64_t))
+	{
+		uint64_t	word = 0;
+
+		memcpy(&word, (const char *) bytes + i, size - i < sizeof(word) ? size - i : sizeof(word));
+		hash = (hash ^ word) * UINT64_C(0x9E3779B97F4A7C15);
+		hash ^= hash >> 29;
+	}
+	return hash;
+}
+
+uint64_t
+sim_hash_record(const ZklRecord *r)
+{
+	int64_t		fields[] = {
+		r->schedule[0], r->mode, r->max_delay, r->timeout, r->first_at, r->skipped_to, r->floor, r->extra, r->paused,
+		r->retry_delay, r->max_attempts, r->last_tick, r->token, r->tick, r->caller[0], r->started_at, r->unreported,
+		r->unreported ? r->attempt_timeout : 0, r->duration, r->failures, r->tried, r->tried_tick, r->found_dead_at,
+		r->error_token, r->error_at, r->owner, r->turns.deadline, r->turns.tick
+	};
+	uint64_t	hash = mix(mix(1, fields, sizeof(fields)), r->error, strlen(r->error));
+
+	for (int i = 0; i < r->turns.n; i++)
+	{
+		int64_t		turn[] = {r->turns.list[i].caller, r->turns.list[i].tried, r->turns.list[i].busy};
+
+		hash = mix(hash, turn, sizeof(turn));
+	}
+	return hash;
+}
+
+uint64_t
+sim_hash(const World *w)
+{
+	const ZklCall *call = &w->attempt;
+	int64_t		claims[] = {last_over(w), last_claimed(w)};
+	int64_t		attempt[] = {call->plan.tick, call->plan.skipped, call->mode, call->token, call->now, call->progress.skipped_to};
+	uint64_t	hash = mix(sim_hash_record(&w->record), &w->is, sizeof(w->is));
+
+	hash = mix(mix(hash, claims, sizeof(claims)), w->ticks, (size_t) w->is.nticks * sizeof(Tick));
+	return w->is.phase != PHASE_NONE ? mix(hash, attempt, sizeof(attempt)) : hash;
+}

@@ -1,0 +1,159 @@
+/*-------------------------------------------------------------------------
+ *
+ * sim_job.h
+ *	  One job in memory: its coordinator, target, callers and operator.
+ *
+ * Every decision is made by src/backend/job/rules. The simulation does what attempt.c, run.c and
+ * operate.c do around those decisions, and keeps an account of what the user has seen.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_SIM_JOB_H
+#define ZKL_SIM_JOB_H
+
+#include "backend/job/rules/call.h"
+#include "common/ticks.h"
+
+#define NONE		ZKL_CALENDAR_NONE
+#define SECOND		ZKL_CALENDAR_SECOND
+#define MINUTE		(60 * SECOND)
+
+/* The first tick of every job. */
+#define START		(9000 * ZKL_CALENDAR_DAY)
+
+#define MAX_TICKS	32
+
+/* The steps of an attempt. It holds the lock from PHASE_RECORDED until it ends. */
+typedef enum Phase
+{
+	PHASE_NONE,
+	PHASE_RECORDED,				/* the job record has it */
+	PHASE_WORKING,				/* it has claimed the tick */
+	PHASE_COMMITTED				/* the tick record or the target has the tick */
+} Phase;
+
+typedef enum Ending
+{
+	SUCCEEDS,
+	FAILS,						/* after its commit, this is a lost reply */
+	DIES						/* without a report */
+} Ending;
+
+/* What the user knows of a tick. */
+typedef struct Tick
+{
+	int64_t		at;
+	bool		owed;			/* it is due, and nobody has said that it is
+								 * given up */
+	bool		added;
+	bool		over;			/* finished, or started in mode "no retry" */
+	bool		in_target;		/* and its work is there */
+	bool		forgotten;		/* the manual allows a repetition */
+} Tick;
+
+/* Has an attempt failed, with no success or skip since? */
+typedef enum Failure
+{
+	FAILURE_NO,
+	FAILURE_YES,
+	FAILURE_UNKNOWN				/* either answer of zk_jobs is right */
+} Failure;
+
+/* The part of the state that is compared as bytes. */
+typedef struct Facts
+{
+	int64_t		now;
+	int64_t		target_tick;
+	int64_t		attempt_timeout;
+	int64_t		limited;		/* the tick that max_attempts skipped last */
+	Phase		phase;
+	Failure		failure;
+	int			nticks;
+	bool		exists;			/* the job record */
+	bool		target_has_row;
+	bool		target_has_lost;	/* anything, ever */
+	bool		floor_lost;		/* an older server has dropped that key */
+	bool		orphan;			/* the attempt's job record was removed */
+	bool		may_be_off;		/* the last tick can be outside the schedule */
+	bool		loss_untold;	/* the target has lost a tick, and no call has
+								 * followed */
+} Facts;
+
+/* What the user has seen of the latest step. */
+typedef struct Seen
+{
+	bool		warned;			/* or an attempt has failed */
+	bool		read_progress;
+	bool		told_of_lack;
+	bool		busy;
+	bool		repeated;		/* a tick has started that was over */
+	bool		stopped;		/* a call has failed outside its command */
+	bool		refused;		/* for the target's missing row */
+	bool		unsteady;		/* a repeated write has had another result */
+	int64_t		finished;
+} Seen;
+
+typedef struct World
+{
+	Facts		is;
+	Tick		ticks[MAX_TICKS];	/* in order */
+	ZklTicks	tick_record;
+	ZklRecord	record;
+	ZklCall		attempt;		/* unless is.phase is PHASE_NONE */
+	Seen		seen;
+} World;
+
+/* The job's row in zk_jobs. */
+typedef struct Row
+{
+	ZklRecord	record;
+	ZklJobState state;
+	int64_t		next_tick;
+} Row;
+
+/* The arguments of zk_job_schedule. */
+typedef struct Settings
+{
+	int			period;			/* 60 or 45 minutes */
+	ZklJobMode	mode;
+	int64_t		max_delay;
+	int64_t		timeout;
+	int64_t		first_at;		/* NONE = omitted */
+	int64_t		transaction_start;
+} Settings;
+
+extern void sim_init(World *w);
+extern ZklCalendar sim_calendar(const ZklRecord *record);
+extern void sim_view(const World *w, Row *row);
+extern void sim_wait_until(World *w, int64_t instant);
+
+/* Callers. sim_begin() returns true if an attempt has started. */
+extern bool sim_begin(World *w, const char *caller);
+extern void sim_advance(World *w, Phase phase);
+extern void sim_end(World *w, Ending ending);
+
+/* Makes a whole call, whose attempt ends in this phase. */
+extern void sim_call(World *w, const char *caller, Phase phase, Ending ending);
+
+/* The operator. sim_settings() returns those that change nothing. */
+extern Settings sim_settings(const World *w);
+extern void sim_schedule(World *w, Settings settings);
+extern void sim_unschedule(World *w);
+extern void sim_skip(World *w, int64_t up_to);
+extern void sim_add_tick(World *w);
+
+/* Faults. They return false if there is nothing to lose. */
+extern bool sim_restore_target(World *w);
+extern bool sim_lose_marks(World *w);
+extern bool sim_rewrite_by_old_server(World *w);
+
+/* zk_fence_once_reset with the last tick whose work the target has. */
+extern void sim_repair_marks(World *w);
+
+/* Equal records have equal hashes, whether or not they were stored and read again. */
+extern uint64_t sim_hash_record(const ZklRecord *record);
+extern uint64_t sim_hash(const World *w);
+
+#endif							/* ZKL_SIM_JOB_H */

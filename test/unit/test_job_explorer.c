@@ -1,0 +1,567 @@
+/*-------------------------------------------------------------------------
+ *
+ * test_job_explorer.c
+ *	  Try every sequence of steps of one job, and check a user's rules after each.
+ *
+ *	test_job_explorer [DEPTH [RULE]]
+ *
+ * The search begins in each mode, with three values of max_delay, after each of a few openings. It
+ * deepens one step at a time, so the sequence that it prints for a broken rule is a shortest one.
+ * With the number of a RULE, it stops when that is broken. sim_job.h has the job.
+ *
+ * Not covered: zk_job_run, more than two callers, clocks that differ, stale reads, and an attempt
+ * that continues after it has lost its lock.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include <stdlib.h>
+#include <time.h>
+
+#include "backend/job/rules/change.h"
+#include "check.h"
+#include "sim_job.h"
+
+#define DEFAULT_DEPTH	4
+#define MAX_DEPTH		7
+
+#define lengthof(array)	((int) (sizeof(array) / sizeof((array)[0])))
+
+/* ------------------------------------------------------------------------
+ * The steps
+ * ------------------------------------------------------------------------
+ */
+
+typedef enum Step
+{
+	/* These need a job. */
+	A_SUCCEEDS, B_SUCCEEDS, A_FAILS, A_DIES, A_LOSES_REPLY, A_DIES_AFTER_COMMIT, A_BEGINS,
+	ADD_TICK, SKIP, UNDO_SKIP, PAUSE, LIMIT, DELAY, OTHER_PERIOD, OTHER_MAX_DELAY, OTHER_TIMEOUT,
+	NEXT_MODE, PREVIOUS_MODE, NEXT_MODE_LATE, PREVIOUS_MODE_LATE, OTHER_PERIOD_LATE, UNSCHEDULE, OLD_REWRITE,
+
+	/* These need an attempt. */
+	IT_ADVANCES, IT_SUCCEEDS, IT_FAILS, IT_DIES,
+
+	/* These need no job. */
+	SCHEDULE, SCHEDULE_RETRY, SCHEDULE_NO_RETRY, SCHEDULE_TARGET,
+
+	NEXT_TICK, WAIT, RESTORE, LOSE_MARKS,
+	STEPS
+} Step;
+
+static const char *const step_names[STEPS] = {
+	[A_SUCCEEDS] = "a succeeds",
+	[B_SUCCEEDS] = "b succeeds",
+	[A_FAILS] = "a fails",
+	[A_DIES] = "a dies",
+	[A_LOSES_REPLY] = "a commits and loses the reply",
+	[A_DIES_AFTER_COMMIT] = "a commits and dies",
+	[A_BEGINS] = "a records an attempt",
+	[ADD_TICK] = "add a tick",
+	[SKIP] = "skip up to now",
+	[UNDO_SKIP] = "undo all skips",
+	[PAUSE] = "pause or resume",
+	[LIMIT] = "set or remove max_attempts 1",
+	[DELAY] = "set or remove retry_delay 10 min",
+	[OTHER_PERIOD] = "change the period",
+	[OTHER_MAX_DELAY] = "change max_delay",
+	[OTHER_TIMEOUT] = "set or remove timeout 10 min",
+	[NEXT_MODE] = "change to the next mode",
+	[PREVIOUS_MODE] = "change to the previous mode",
+	[NEXT_MODE_LATE] = "change to the next mode in an old transaction",
+	[PREVIOUS_MODE_LATE] = "change to the previous mode in an old transaction",
+	[OTHER_PERIOD_LATE] = "change the period in an old transaction",
+	[UNSCHEDULE] = "unschedule",
+	[OLD_REWRITE] = "version 1.2 rewrites the record",
+	[IT_ADVANCES] = "the attempt takes one step",
+	[IT_SUCCEEDS] = "the attempt succeeds",
+	[IT_FAILS] = "the attempt fails",
+	[IT_DIES] = "the attempt dies",
+	[SCHEDULE] = "schedule from now",
+	[SCHEDULE_RETRY] = "schedule from the start in mode retry",
+	[SCHEDULE_NO_RETRY] = "schedule from the start in mode no retry",
+	[SCHEDULE_TARGET] = "schedule from the start in mode target",
+	[NEXT_TICK] = "wait for the next tick",
+	[WAIT] = "wait 20 min",
+	[RESTORE] = "the target loses its last tick",
+	[LOSE_MARKS] = "the target loses its marks",
+};
+
+static const int64_t max_delays[] = {0, 15 * MINUTE, 180 * MINUTE};
+
+/* These steps do not count for the depth. Each list ends with STEPS. */
+static const Step openings[][5] = {
+	{STEPS},
+	{B_SUCCEEDS, NEXT_TICK, STEPS},
+	{B_SUCCEEDS, ADD_TICK, B_SUCCEEDS, LIMIT, STEPS},
+};
+
+static bool
+is_possible(const World *w, Step step)
+{
+	if (step >= A_FAILS && step <= A_BEGINS && w->is.phase != PHASE_NONE)
+		return false;			/* the same as A_SUCCEEDS: the lock is taken */
+	if (step < IT_ADVANCES)
+		return w->is.exists;
+	if (step < SCHEDULE)
+		return w->is.phase != PHASE_NONE;
+	return step >= NEXT_TICK || !w->is.exists;
+}
+
+static void
+wait_for_next_tick(World *w)
+{
+	ZklCalendar calendar = sim_calendar(&w->record);
+
+	sim_wait_until(w, zkl_calendar_next(&calendar, w->is.now));
+}
+
+/* Returns the arguments for a step that calls zk_job_schedule. */
+static Settings
+settings_for(const World *w, Step step)
+{
+	Settings	settings = sim_settings(w);
+
+	if (step == OTHER_PERIOD || step == OTHER_PERIOD_LATE)
+		settings.period = settings.period == 60 ? 45 : 60;
+	if (step == OTHER_MAX_DELAY)
+		settings.max_delay = max_delays[settings.max_delay == max_delays[0] ? 1 : settings.max_delay == max_delays[1] ? 2 : 0];
+	if (step == OTHER_TIMEOUT)
+		settings.timeout = settings.timeout == 0 ? 10 * MINUTE : 0;
+	if (step >= NEXT_MODE && step <= PREVIOUS_MODE_LATE)
+	{
+		settings.mode = (settings.mode + (step == NEXT_MODE || step == NEXT_MODE_LATE ? 1 : 2)) % ZKL_JOB_MODES;
+		settings.first_at = w->is.now + SECOND;
+	}
+	if (step >= NEXT_MODE_LATE && step <= OTHER_PERIOD_LATE)
+		settings.first_at = settings.transaction_start = START;
+	if (step >= SCHEDULE)
+		settings.max_delay = max_delays[2];
+	if (step >= SCHEDULE_RETRY)
+	{
+		settings.mode = (ZklJobMode) (step - SCHEDULE_RETRY);
+		settings.first_at = START;
+	}
+	return settings;
+}
+
+/* Returns false if the step does nothing in this state. */
+static bool
+take_step(World *w, Step step)
+{
+	ZklRecord  *record = &w->record;
+
+	memset(&w->seen, 0, sizeof(w->seen));
+	switch (step)
+	{
+		case A_SUCCEEDS:
+		case B_SUCCEEDS:
+			sim_call(w, step == A_SUCCEEDS ? "a" : "b", PHASE_COMMITTED, SUCCEEDS);
+			break;
+		case A_FAILS:
+		case A_DIES:
+			sim_call(w, "a", PHASE_WORKING, step == A_FAILS ? FAILS : DIES);
+			break;
+		case A_LOSES_REPLY:
+		case A_DIES_AFTER_COMMIT:
+			sim_call(w, "a", PHASE_COMMITTED, step == A_LOSES_REPLY ? FAILS : DIES);
+			break;
+		case A_BEGINS:
+			return sim_begin(w, "a");
+		case IT_ADVANCES:
+			sim_advance(w, w->is.phase + 1);
+			break;
+		case IT_SUCCEEDS:
+			sim_advance(w, PHASE_COMMITTED);
+			sim_end(w, SUCCEEDS);
+			break;
+		case IT_FAILS:
+		case IT_DIES:
+			sim_end(w, step == IT_FAILS ? FAILS : DIES);
+			break;
+		case ADD_TICK:
+			sim_add_tick(w);
+			break;
+		case SKIP:
+		case UNDO_SKIP:
+			sim_skip(w, step == SKIP ? ZKL_CALENDAR_NEVER : NONE);
+			break;
+		case PAUSE:
+			zkl_change_pause(record, !record->paused);
+			break;
+		case LIMIT:
+			return zkl_change_retry(record, record->retry_delay, !record->max_attempts) == ZKL_CHANGE_OK;
+		case DELAY:
+			return zkl_change_retry(record, record->retry_delay == 0 ? 10 * MINUTE : 0, record->max_attempts) == ZKL_CHANGE_OK;
+		case UNSCHEDULE:
+			sim_unschedule(w);
+			break;
+		case OLD_REWRITE:
+			return sim_rewrite_by_old_server(w);
+		case NEXT_TICK:
+			wait_for_next_tick(w);
+			break;
+		case WAIT:
+			sim_wait_until(w, w->is.now + 20 * MINUTE);
+			break;
+		case RESTORE:
+			return sim_restore_target(w);
+		case LOSE_MARKS:
+			return sim_lose_marks(w);
+		default:
+			sim_schedule(w, settings_for(w, step));
+	}
+	return true;
+}
+
+/* ------------------------------------------------------------------------
+ * The rules
+ * ------------------------------------------------------------------------
+ */
+
+typedef enum Rule
+{
+	KEPT,
+	ONCE,
+	NO_SILENCE,
+	RECOVERS,
+	TAKES_OVER,
+	HIDES_NOTHING,
+	INVENTS_NOTHING,
+	STORED,
+	RULES
+} Rule;
+
+static const char *const rule_names[RULES] = {
+	[ONCE] = "no finished tick starts again, and without retry no started one",
+	[NO_SILENCE] = "no due tick is given up without a warning or a text",
+	[RECOVERS] = "when the faults end, a healthy caller runs the next tick, and the job is idle",
+	[TAKES_OVER] = "a broken caller that always comes first does not keep the ticks",
+	[HIDES_NOTHING] = "zk_jobs hides no failure",
+	[INVENTS_NOTHING] = "zk_jobs reports no failure that did not happen",
+	[STORED] = "the record survives its stored form, and a repeated write",
+};
+
+static bool
+has_state(const Row *row, const char *state)
+{
+	return strcmp(row->state.name, state) == 0;
+}
+
+/* Is the tick beyond the reach of a longer max_delay? */
+static bool
+is_given_up(const World *w, const Row *row, const Tick *tick)
+{
+	ZklCalendar calendar = sim_calendar(&w->record);
+
+	if (!w->is.exists)
+		return true;
+	if (tick->added)
+		return tick->at != row->record.extra;
+	return tick->at <= zkl_status_position(&row->record) || !zkl_calendar_has_tick(&calendar, tick->at);
+}
+
+/* A message settles the account of every tick that cannot run now. */
+static Rule
+check_ticks(World *w, const Row *before, const Row *row)
+{
+	ZklCalendar calendar = sim_calendar(&w->record);
+	bool		told = w->seen.warned ||
+		(w->is.exists && (row->record.error_at != before->record.error_at || strcmp(row->record.error, before->record.error) != 0));
+
+	for (Tick *tick = w->ticks; tick < w->ticks + w->is.nticks; tick++)
+	{
+		bool		given_up = tick->owed && is_given_up(w, row, tick);
+
+		if (told && (given_up || zkl_calendar_closes_at(&calendar, tick->at) <= w->is.now))
+			tick->owed = false;
+
+		/* A running attempt can still do its tick, or warn of earlier ones. */
+		if (!tick->owed || (w->is.phase != PHASE_NONE && tick->at <= w->attempt.plan.tick))
+			continue;
+		if (given_up)
+			return NO_SILENCE;
+		if (tick->at <= w->is.now - 10 * MINUTE && (has_state(row, "idle") || has_state(row, "running")))
+			return HIDES_NOTHING;
+	}
+	return KEPT;
+}
+
+/* Does last_error call a tick skipped, although a call has found it done? */
+static bool
+calls_done_tick_skipped(const World *w, const Row *row)
+{
+	return w->seen.read_progress && w->is.limited != NONE && w->is.limited == row->record.last_tick &&
+		row->record.mode != ZKL_JOB_NO_RETRY && strstr(row->record.error, "is skipped") != NULL;
+}
+
+static Rule
+check_view(World *w, const Row *row)
+{
+	bool		hangs = w->is.phase != PHASE_NONE && !w->is.orphan && row->record.unreported && w->is.attempt_timeout > 0 &&
+		w->is.now > w->attempt.now + w->is.attempt_timeout;
+
+	if (w->is.loss_untold && w->seen.read_progress)
+	{
+		if (!w->seen.told_of_lack)
+			return HIDES_NOTHING;
+		w->is.loss_untold = false;
+	}
+	if (!w->is.exists || has_state(row, "paused"))
+		return KEPT;
+	if ((w->is.failure == FAILURE_YES || hangs) && !has_state(row, "failing"))
+		return HIDES_NOTHING;
+	if (row->state.reason != NULL ? !hangs && !w->is.may_be_off : has_state(row, "failing") && w->is.failure == FAILURE_NO)
+		return INVENTS_NOTHING;
+	if ((w->seen.told_of_lack && !w->is.target_has_lost) || calls_done_tick_skipped(w, row))
+		return INVENTS_NOTHING;
+	return KEPT;
+}
+
+/* Checks the step that has just been taken. "before" is the row that it began with. */
+static Rule
+check_step(World *w, const Row *before)
+{
+	Row			row;
+	Rule		rule;
+
+	if (w->seen.repeated)
+		return ONCE;
+	if (w->seen.stopped && !w->is.may_be_off)
+		return RECOVERS;
+	if (w->seen.unsteady)
+		return STORED;
+	sim_view(w, &row);
+	rule = check_ticks(w, before, &row);
+	return rule != KEPT ? rule : check_view(w, &row);
+}
+
+/* Ends the attempt and the pause, and follows the hint of an error that the manual predicts. */
+static void
+end_faults(World *w)
+{
+	(void) take_step(w, IT_SUCCEEDS);
+	zkl_change_pause(&w->record, false);
+	if (!w->is.target_has_row)
+		sim_repair_marks(w);
+	if (!w->is.may_be_off)
+		return;
+	sim_call(w, "b", PHASE_COMMITTED, SUCCEEDS);
+	if (w->seen.stopped)
+		sim_skip(w, ZKL_CALENDAR_NEVER);
+}
+
+/*
+ * Lets b call every two minutes, for as long as the shortest max_delay keeps the next tick open.
+ * Returns true if b has finished that tick, or with a broken caller any tick.
+ */
+static bool
+b_runs_next_tick(World *w, bool with_broken_caller)
+{
+	int64_t		tick;
+
+	wait_for_next_tick(w);
+	for (tick = w->is.now; w->is.now < tick + max_delays[1];)
+	{
+		if (with_broken_caller)
+			sim_call(w, "a", PHASE_WORKING, FAILS);
+		w->seen.finished = NONE;
+		sim_call(w, "b", PHASE_COMMITTED, SUCCEEDS);
+		if (w->seen.finished >= (with_broken_caller ? START : tick))
+			return true;
+		if (w->seen.busy)
+			sim_wait_until(w, w->is.now + 2 * MINUTE);
+		else if (w->seen.finished == NONE)
+			break;
+	}
+	return false;
+}
+
+/* Checks what can follow from a state. */
+static Rule
+check_future(const World *state)
+{
+	World		calm = *state;
+	World		w;
+	Row			row;
+
+	if (!calm.is.exists)
+		return KEPT;
+	end_faults(&calm);
+	w = calm;
+	if (!b_runs_next_tick(&w, false))
+		return RECOVERS;
+
+	/* After a loss in the target, a caller keeps its failures for a while. */
+	if (w.is.failure == FAILURE_UNKNOWN && !b_runs_next_tick(&w, false))
+		return RECOVERS;
+	sim_view(&w, &row);
+	if (w.seen.repeated)
+		return ONCE;
+	if (!has_state(&row, "idle"))
+		return RECOVERS;
+
+	/* The broken caller can lose one tick before b waits. */
+	for (int i = 0; i < 2; i++)
+		if (b_runs_next_tick(&calm, true))
+			return KEPT;
+	return TAKES_OVER;
+}
+
+static bool
+survives_storage(const World *w)
+{
+	char		text[ZKL_RECORD_SIZE];
+	ZklRecord	read;
+
+	return zkl_record_read(text, zkl_record_write(&w->record, text), &read) && sim_hash_record(&read) == sim_hash_record(&w->record);
+}
+
+/* ------------------------------------------------------------------------
+ * The search
+ * ------------------------------------------------------------------------
+ */
+
+static struct
+{
+	char		start[64];		/* the job's first settings */
+	Step		path[MAX_DEPTH + lengthof(openings[0])];
+	bool		broken[RULES];
+	long		states;
+
+	/*
+	 * A hash table. The low bits of an entry have the steps that were tried
+	 * from there, plus 1.
+	 */
+	uint64_t   *visited;
+	size_t		size;
+}			search;
+
+static void
+report(Rule rule, int steps)
+{
+	if (search.broken[rule])
+		return;
+	search.broken[rule] = true;
+	printf("# broken: %s\n#   %s\n", rule_names[rule], search.start);
+	for (int i = 0; i < steps; i++)
+		printf("#   %s\n", step_names[search.path[i]]);
+}
+
+#define STEP_BITS	UINT64_C(15)
+
+static uint64_t *
+find_entry(uint64_t hash)
+{
+	size_t		i = (hash >> 4) % search.size;
+
+	while (search.visited[i] != 0 && (search.visited[i] | STEP_BITS) != (hash | STEP_BITS))
+		i = (i + 1) % search.size;
+	return &search.visited[i];
+}
+
+/* Keeps the table at most half full. */
+static void
+make_room(void)
+{
+	uint64_t   *old = search.visited;
+	size_t		old_size = search.size;
+
+	if ((size_t) search.states < old_size / 2)
+		return;
+	search.size = 2 * old_size + 1024;
+	search.visited = calloc(search.size, sizeof(uint64_t));
+	if (search.visited == NULL)
+		abort();
+	for (size_t i = 0; i < old_size; i++)
+		if (old[i] != 0)
+			*find_entry(old[i]) = old[i];
+	free(old);
+}
+
+/* Tries all sequences of up to "left" steps from a state that "taken" steps have reached. */
+static void
+explore(const World *w, int taken, int left)
+{
+	uint64_t	hash = sim_hash(w);
+	uint64_t   *entry;
+	Rule		rule = KEPT;
+	Row			before;
+
+	make_room();
+	entry = find_entry(hash);
+	if ((int) (*entry & STEP_BITS) > left)
+		return;
+	if (*entry == 0)
+	{
+		search.states++;
+		rule = check_future(w);
+	}
+	*entry = (hash & ~STEP_BITS) | (uint64_t) (left + 1);
+	if (rule == KEPT && left > 0 && !survives_storage(w))
+		rule = STORED;
+	if (rule != KEPT)
+		report(rule, taken);
+	if (left == 0)
+		return;
+
+	sim_view(w, &before);
+	for (Step step = 0; step < STEPS; step++)
+	{
+		World		next;
+
+		if (!is_possible(w, step))
+			continue;
+		next = *w;
+		if (!take_step(&next, step))
+			continue;
+		search.path[taken] = step;
+		rule = check_step(&next, &before);
+		if (rule != KEPT)
+			report(rule, taken + 1);
+		else
+			explore(&next, taken + 1, left - 1);
+	}
+}
+
+static void
+explore_from(ZklJobMode mode, int64_t max_delay, const Step *opening, int depth)
+{
+	Settings	settings = {60, mode, max_delay, 0, START, START};
+	World		w;
+	int			taken = 0;
+
+	snprintf(search.start, sizeof(search.start), "schedule in mode %s, max_delay %d min", zkl_job_modes[mode], (int) (max_delay / MINUTE));
+	sim_init(&w);
+	sim_schedule(&w, settings);
+	for (; opening[taken] != STEPS; taken++)
+		(void) take_step(&w, search.path[taken] = opening[taken]);
+	explore(&w, taken, depth);
+}
+
+int
+main(int argc, char **argv)
+{
+	long		max_depth = argc > 1 ? strtol(argv[1], NULL, 10) : DEFAULT_DEPTH;
+	long		awaited = argc > 2 ? strtol(argv[2], NULL, 10) : KEPT;
+
+	if (argc > 3 || max_depth < 1 || max_depth > MAX_DEPTH || awaited < KEPT || awaited >= RULES)
+	{
+		fprintf(stderr, "usage: test_job_explorer [DEPTH [RULE]], with a depth from 1 to %d and a rule from 1 to %d\n", MAX_DEPTH, RULES - 1);
+		return 2;
+	}
+	for (int depth = 1; depth <= max_depth && !search.broken[awaited]; depth++)
+	{
+		for (ZklJobMode mode = ZKL_JOB_RETRY; mode < ZKL_JOB_MODES; mode++)
+			for (int i = 0; i < lengthof(max_delays); i++)
+				for (int j = 0; j < lengthof(openings); j++)
+					explore_from(mode, max_delays[i], openings[j], depth);
+		printf("# depth %d: %ld states, %.1f s of processor time\n", depth, search.states, (double) clock() / CLOCKS_PER_SEC);
+		fflush(stdout);
+	}
+	for (Rule rule = ONCE; rule < RULES; rule++)
+		CHECK(!search.broken[rule], "%s", rule_names[rule]);
+	free(search.visited);
+	return check_done();
+}
