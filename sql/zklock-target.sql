@@ -72,9 +72,12 @@ DECLARE
 	-- another role could take the name. Every function that can be called with the owner's privileges
 	-- therefore begins with this check, which covers what it uses before zk_fence_verify has run.
 	-- While the objects have the OIDs of the last run, the query is not needed. A restore changes them.
+	-- That comparison omits the argument types, which are slow to parse. An overload makes it fail.
 	checked CONSTANT pg_catalog.text := $$ARRAY[to_regclass('@schema@.zk_fence')::oid, to_regclass('@schema@.zk_fence_writer')::oid,
 		to_regprocedure('@schema@.zk_fence_verify()')::oid, to_regprocedure('@schema@.zk_fence_state(text, boolean)')::oid]$$;
-	check_owner CONSTANT pg_catalog.text := $$IF @checked@ <> '@oids@'::oid[] THEN
+	compared CONSTANT pg_catalog.text := $$ARRAY[to_regclass('@schema@.zk_fence')::oid, to_regclass('@schema@.zk_fence_writer')::oid,
+		to_regproc('@schema@.zk_fence_verify')::oid, to_regproc('@schema@.zk_fence_state')::oid]$$;
+	check_owner CONSTANT pg_catalog.text := $$IF @compared@ <> '@oids@'::oid[] THEN
 		IF (SELECT count(*) FROM (SELECT @checked@) c (oids),
 			LATERAL (SELECT relowner FROM pg_class WHERE oid IN (oids[1], oids[2]) UNION ALL SELECT proowner FROM pg_proc WHERE oid IN (oids[3], oids[4])) o (owner)
 			WHERE pg_get_userbyid(owner) = current_user) <> 4
@@ -644,6 +647,7 @@ END $$;
 
 	$functions$;
 	commands := replace(replace(replace(commands, '@check_owner@', check_owner), '@check_caller@', check_caller), '@checked@', checked);
+	commands := replace(commands, '@compared@', compared);
 	commands := replace(commands, '@functions@', (SELECT string_agg(format('to_regprocedure(%L)', '@schema@.' || f), ', ') FROM unnest(functions) f));
 
 	-- The OIDs of new functions are known only in the second pass.

@@ -92,6 +92,7 @@ is(as('owner', "$hostile $guarded SELECT public.zk_fence_reset('r'), public.zk_f
 my $temporary = join '', map { "CREATE TEMP TABLE $_ ();" } qw(zk_fence zk_fence_writer pg_class pg_proc xid8 regtype text);
 is(as('billing', "$hostile $temporary $work"), "t\nt\nt", 'nor those of a writer, who has temporary tables too');
 must('visitor', q{CREATE FUNCTION zk_fence_pass(pg_catalog.text, int) RETURNS void LANGUAGE sql AS 'SELECT trap.spring()';
+	CREATE FUNCTION zk_fence_state(pg_catalog.text, int) RETURNS void LANGUAGE sql AS 'SELECT trap.spring()';
 	CREATE FUNCTION zk_fence_validate(anyelement, timestamptz, int) RETURNS void LANGUAGE sql AS 'SELECT trap.spring()'});
 is(as('billing', $work), "f\nt\nt", 'an overload is not called');
 like(run_file($node, $db, 'owner'), qr/42710: function public\.zk_fence_\w+\(.*\) belongs to role "visitor"/, 'the file reports it');
