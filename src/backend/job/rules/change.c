@@ -219,13 +219,14 @@ static int64_t
 lowest_skip(const ZklChange *change, const ZklRecord *record)
 {
 	int64_t		first = zkl_calendar_next(change->calendar, NONE);
+	int64_t		unskipped = zkl_calendar_next(change->calendar, record->skipped_to);
 	int64_t		lowest = zkl_later(record->extra, latest_foreign_tick(change, record, change->calendar, record->skipped_to));
 
-	if (record->floor >= first && record->floor <= record->skipped_to)
+	if (record->floor >= first && record->floor < unskipped)
 		lowest = zkl_later(lowest, record->floor);
-	if (record->mode == ZKL_JOB_TARGET && change->claimed >= first && change->claimed <= record->skipped_to)
+	if (record->mode == ZKL_JOB_TARGET && change->claimed >= first && change->claimed < unskipped)
 		lowest = zkl_later(lowest, change->claimed);
-	return lowest;
+	return zkl_earlier(lowest, record->skipped_to);
 }
 
 void
