@@ -17,6 +17,7 @@
 #include "fmgr.h"
 #include "miscadmin.h"
 
+#include "backend/functions.h"
 #include "backend/guard/guard.h"
 #include "common/compat.h"
 #include "common/config_check.h"
@@ -28,6 +29,15 @@
 PG_MODULE_MAGIC_EXT(.name = "zklock", .version = ZKLOCK_VERSION);
 
 PGDLLEXPORT void _PG_init(void);
+
+ZKL_SQL_FUNCTION(zkl_library_1_4);
+
+/* Never called. The update script looks this symbol up, so that it fails with an older library. */
+Datum
+zkl_library_1_4(PG_FUNCTION_ARGS)
+{
+	PG_RETURN_VOID();
+}
 
 void
 _PG_init(void)
