@@ -37,8 +37,12 @@ WHERE (m.relkind <> 'p' OR NOT EXISTS (SELECT FROM pg_inherits WHERE inhparent =
 				WHEN o.tgtype & 1 = 1 THEN o.tgrelid = member ELSE o.tgrelid = named END
 			-- It must fire whenever the guard would: ENABLE ALWAYS, WHEN and UPDATE OF.
 			AND o.tgenabled IN ('A', CASE g.tgenabled WHEN 'D' THEN 'O' ELSE g.tgenabled END)
-			AND (o.tgqual IS NULL OR g.tgqual IS NOT NULL)
-			AND (event <> 'UPDATE' OR o.tgattr = '' OR g.tgattr <> ''))
+			AND (o.tgqual IS NULL OR substring(pg_get_triggerdef(o.oid), ' WHEN .*')
+				= substring(pg_get_triggerdef(g.oid), ' WHEN .*'))
+			AND (event <> 'UPDATE' OR o.tgattr = '' OR (g.tgattr <> '' AND NOT EXISTS (
+				SELECT attname FROM pg_attribute WHERE attrelid = g.tgrelid AND attnum = ANY (g.tgattr)
+				EXCEPT
+				SELECT attname FROM pg_attribute WHERE attrelid = o.tgrelid AND attnum = ANY (o.tgattr)))))
 UNION
 SELECT tgrelid::regclass, tgrelid::regclass, tgname FROM guard WHERE tgenabled = 'D'
 ORDER BY 1, 2, 3;

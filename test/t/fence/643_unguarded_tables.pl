@@ -111,6 +111,26 @@ is(listed($side . $_), 'c0 c1 c2 c3 side', "a weaker one: $_")
   guard('c3', 'row', undef, q{'another'}), $children =~ s/EXECUTE/WHEN (false) EXECUTE/r,
   "$children ALTER TABLE c3 DISABLE TRIGGER ALL", "$children ALTER TABLE c3 ENABLE REPLICA TRIGGER row_c3";
 
+# The columns of this child have other numbers than its parent's.
+my $swapped = 'CREATE TABLE swapped (n int, id int); ALTER TABLE swapped INHERIT side;';
+foreach my $case (
+	[ 'UPDATE OF n', 'UPDATE OF n', '' ],
+	[ 'UPDATE OF n', 'UPDATE OF id, n', '' ],
+	[ 'UPDATE OF n', 'UPDATE OF id', 'side swapped' ],
+	[ 'UPDATE OF id, n', 'UPDATE OF n', 'side swapped' ])
+{
+	my ($parent, $child, $expected) = @$case;
+	is(listed($swapped . $children . guard('side', 'row', $parent) . guard('swapped', 'row', $child)),
+		$expected, "a parent with $parent, and a child with $child");
+}
+foreach my $case ([ 'n', '' ], [ 'id', 'side swapped' ])
+{
+	my ($column, $expected) = @$case;
+	my $parent = guard('side', 'row', 'UPDATE') =~ s/EXECUTE/WHEN (NEW.n > 0) EXECUTE/r;
+	my $child = guard('swapped', 'row', 'UPDATE') =~ s/EXECUTE/WHEN (NEW.$column > 0) EXECUTE/r;
+	is(listed($swapped . $children . $parent . $child), $expected, "a parent with a condition on n, and a child with one on $column");
+}
+
 is(listed("CREATE TABLE alone (); @{[ guard('alone', $_) ]} ALTER TABLE alone DISABLE TRIGGER USER"), 'alone', "a disabled $_ guard")
   foreach qw(row statement);
 is(listed("$siblings ALTER TABLE p4 DISABLE TRIGGER row_p0"), 'p0 p1 p4', 'a guard that is disabled on one partition');
