@@ -125,7 +125,7 @@ etcd_handover_take(Etcd *etcd, int i, EtcdWatchEvent *const *events, size_t neve
 	 * The grant discards a read that is under way, so it must be possible
 	 * now.
 	 */
-	if (!zkl_etcd_queue_waits(&slot->queue) || !zkl_etcd_lease_may_hold(&etcd->lease, slot->place, zkl_now()))
+	if (!zkl_etcd_queue_waits(&slot->queue) || !etcd_may_grant(etcd, slot->place, zkl_now()))
 		return;
 	for (size_t k = 0; k < nevents; k++)
 	{

@@ -71,6 +71,10 @@ etcd_questions_send(Etcd *etcd, ZklTime now)
 
 		if (!asked->open || asked->begun || asked->retry_at > now || etcd->conn.link != LINK_CONNECTED)
 			continue;
+		/* a tick that is claimed on a diverged member alone would run again */
+		if (asked->question.kind == ZKL_QUESTION_WRITE_NOTE && asked->question.note.kind != ZKL_NOTE_WAITS &&
+			etcd_choice_holds_requests(&etcd->conn))
+			continue;
 		if (asked->question.kind == ZKL_QUESTION_READ_NOTE ||
 			asked->question.kind == ZKL_QUESTION_WRITE_NOTE)
 			etcd_note_send(etcd, i, now);

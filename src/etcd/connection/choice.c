@@ -15,7 +15,8 @@
  * - again and again, until a majority answers.
  *
  * On a new connection, the steps of the lease do not wait for the comparison of checksums, so it
- * does not shorten the outage that a holder survives. Only the requests for locks wait.
+ * does not shorten the outage that a holder survives. Nor do releases. Requests for locks and writes
+ * of the records of jobs wait.
  *
  * A list that stands for a single address needs no survey.
  *
@@ -218,6 +219,15 @@ find_current(Connection *conn, uint64_t *tag, ZklTime now)
 		if (*tag == 0 || identity == own_identity(conn))
 			*tag = identity->tag;
 	}
+
+	/* A diverged member is still in the cluster, so it must not pass for a new one. */
+	for (int k = 0; k < survey->n && *tag == 0; k++)
+	{
+		const Identity *identity = &survey->identities[k];
+
+		if (identity->cluster == choice->cluster && etcd_standing_of(choice, identity->address) == DIVERGED)
+			*tag = identity->tag;
+	}
 	current.confirmed = choice->confirmed;
 	return current;
 }
@@ -334,6 +344,7 @@ finish(Connection *conn, ZklTime now)
 	if (conn->member_cluster != 0 && own != NULL && own->checksum == 0)
 		schedule(chooser, SURVEY_CHECK, now + Min(conn->stall, REPEAT_MAX));
 	chooser->unverified_since = 0;
+	chooser->key_recreated = chooser->survey->key_recreated;
 	end_survey(chooser);
 }
 
@@ -382,6 +393,13 @@ etcd_choice_holds_requests(const Connection *conn)
 	return conn->chooser.unchecked_since != 0 && !conn->status.full;
 }
 
+/* Returns true if no request may be granted, even one that is first in its queue. */
+bool
+etcd_choice_withholds_grants(const Connection *conn)
+{
+	return etcd_choice_holds_requests(conn) || conn->choice->conflict || conn->choice->diverged;
+}
+
 /* Start a survey that is due, and decide as soon as its votes allow it. */
 void
 etcd_choice_advance(Connection *conn, ZklTime now)
@@ -396,6 +414,7 @@ etcd_choice_advance(Connection *conn, ZklTime now)
 	if (may_start(conn) && now >= chooser->due)
 	{
 		chooser->survey = etcd_survey_start(conn, now);
+		chooser->survey->is_repeated = chooser->key_recreated;
 		chooser->reason = chooser->wanted;
 		chooser->wanted = SURVEY_NONE;
 		chooser->decided = chooser->compared = chooser->met_stray = false;
@@ -418,7 +437,19 @@ etcd_choice_advance(Connection *conn, ZklTime now)
 	if (!chooser->compared)
 		return;
 	etcd_divergence_report(conn);
-	if (own != NULL && own->checksum != 0 && chooser->survey->started >= chooser->unchecked_since)
+	if (etcd_survey_is_void(chooser->survey))
+	{
+		chooser->key_recreated = true;
+		etcd_survey_want(conn, SURVEY_CHECK);
+		return;
+	}
+	if (own != NULL && etcd_standing_of(conn->choice, own->address) == DIVERGED)
+	{
+		/* What this member has shown grants nothing until the next connection is checked. */
+		chooser->unchecked_since = now;
+		chooser->unchecked_until = 0;
+	}
+	else if (own != NULL && own->checksum != 0 && chooser->survey->started >= chooser->unchecked_since)
 		chooser->unchecked_since = 0;
 	/* with a long T, a silent member could delay the next survey */
 	if (complete || now >= chooser->survey->started + CHECK_PERIOD)

@@ -148,6 +148,7 @@ typedef struct Chooser
 									 * address; 0 = they do not */
 	ZklTime		unchecked_until;	/* the limit of that wait; 0 = the
 									 * connection has not served yet */
+	bool		key_recreated;	/* as in the previous survey */
 	uint32_t	divergence_logged;	/* hash of that report; 0 = none */
 	ZklCauses	causes;
 } Chooser;
@@ -317,6 +318,7 @@ extern void etcd_choice_advance(Connection *conn, ZklTime now);
 extern ZklTime etcd_choice_next(const Connection *conn, ZklTime now);
 extern Verdict etcd_choice_verdict(Connection *conn);
 extern bool etcd_choice_holds_requests(const Connection *conn);
+extern bool etcd_choice_withholds_grants(const Connection *conn);
 extern void etcd_survey_soon(Connection *conn, ZklTime now);
 extern void etcd_survey_want(Connection *conn, SurveyReason reason);
 extern bool etcd_survey_is_pending(const Connection *conn);

@@ -39,7 +39,7 @@
 static bool
 is_comparable(const Chooser *chooser)
 {
-	return chooser->tag != 0 && chooser->tag == chooser->survey->tag && !chooser->survey->key_deleted;
+	return chooser->tag != 0 && chooser->tag == chooser->survey->tag && !etcd_survey_is_void(chooser->survey);
 }
 
 static uint64_t

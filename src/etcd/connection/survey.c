@@ -226,10 +226,7 @@ conclude(Survey *survey)
 	}
 }
 
-/*
- * The first two rounds have a result. Two creations of the check key in one cluster mean that
- * another client has deleted it in between, so the checksums differ without any divergence.
- */
+/* The first two rounds have a result. */
 static void
 compare_checksums(Survey *survey)
 {
@@ -237,10 +234,10 @@ compare_checksums(Survey *survey)
 
 	for (int k = 0; k < survey->n; k++)
 		creations += survey->identities[k].created && survey->identities[k].tag == survey->tag;
-	survey->key_deleted = creations > 1;
+	survey->key_recreated = creations > 1;
 	if (survey->by_checksum.kind != ZKL_ETCD_VOTE_PENDING)
 		return;
-	if (survey->tag == 0 || survey->key_deleted)
+	if (survey->tag == 0 || etcd_survey_is_void(survey))
 		survey->by_checksum.kind = ZKL_ETCD_VOTE_SILENT;
 	else
 		survey->by_checksum = count_votes(survey, BY_CHECKSUM);

@@ -20,7 +20,8 @@ struct Survey
 	uint64_t	tag;			/* of the result's addresses; 0 = none has one */
 	ZklEtcdVote by_checksum;	/* of the addresses with that tag; "cluster"
 								 * is a checksum. It is set last. */
-	bool		key_deleted;	/* the checksums cannot be compared */
+	bool		key_recreated;	/* several addresses have created the check key */
+	bool		is_repeated;	/* that happened in the previous survey too */
 
 	ZklTime		started;
 	ZklTime		clusters_until;
@@ -31,6 +32,17 @@ struct Survey
 	int			n;
 	Identity	identities[];	/* one for each address */
 };
+
+/*
+ * Two creations of the check key can mean that another client has deleted it in between. The
+ * checksums then differ without any divergence, so the survey is repeated. If it happens again, a
+ * member does not execute the writes of the others, as when their users differ.
+ */
+static inline bool
+etcd_survey_is_void(const Survey *survey)
+{
+	return survey->key_recreated && !survey->is_repeated;
+}
 
 extern Survey *etcd_survey_start(Connection *conn, ZklTime now);
 extern void etcd_survey_receive(Connection *conn, Survey *survey);
