@@ -271,7 +271,9 @@ open_client(Zk *zk, ZklTime now)
 	char		credentials[ZKL_CREDENTIALS_SIZE];
 	char	   *hosts = NULL;
 	ZklRelayTarget relayed = zk_relay_target(zk);
-	int			timeout_ms = (int) (zk->target.session_timeout / 1000);
+
+	/* Asking for less than the session has could shorten it without our knowing. */
+	int			timeout_ms = (int) (Max(zk->target.session_timeout, zk->lease.timeout) / 1000);
 
 	assert(zk->link == LINK_NONE && zk->addresses != NULL);
 	zk->retry_at = now + RETRY_PERIOD;

@@ -52,6 +52,7 @@ static int	asked_if_connected;
 static int	unconnected_until;	/* it says so to so many questions */
 static bool refuses;			/* takes no request */
 static int	kicked;
+static ZklTime requested;		/* the timeout that the latest handle asks for */
 static ZklTime granted;			/* the timeout of the next handshake */
 static char conditions[256];		/* of the latest write that had some */
 
@@ -94,7 +95,7 @@ zkl_client_open(const char *hosts, int timeout_ms, int64_t session,
 				const unsigned char password[ZKL_PASSWORD_SIZE])
 {
 	(void) hosts;
-	(void) timeout_ms;
+	requested = ZKL_MS(timeout_ms);
 	(void) session;
 	(void) password;
 	the_client.number++;
@@ -1134,6 +1135,10 @@ test_timeout_never_rises(void)
 	granted = 2 * T;
 	start_worker();
 	CHECK(shown_timeout() == 2 * T && zk->survivor->longest_timeout == 2 * T, "a new session begins with its own timeout");
+	end();
+
+	start_worker();
+	CHECK_INT(requested, 2 * T, "a new worker asks for no less than the session has");
 	end();
 }
 
