@@ -86,11 +86,9 @@ zkl_lease_connected(ZklLease *lease, ZklTime timeout, ZklTime handshake)
 	lease->handshake = handshake;
 	lease->nhistory = 0;
 
-	if (timeout < lease->timeout)
-	{
-		lease->timeout = timeout;
-		lease->deadline = min_time(lease->deadline, deadline_after(lease, handshake));
-	}
+	/* A new worker can inherit a deadline that is older than the shortest timeout. */
+	lease->timeout = min_time(lease->timeout, timeout);
+	lease->deadline = min_time(lease->deadline, deadline_after(lease, handshake));
 }
 
 /* Returns the stamp of the latest heartbeat that was answered before "time", or else of the handshake. */

@@ -35,8 +35,9 @@
  * so it has touched the session since B. No delay on any link changes this
  * order. test/model/zookeeper_chain.pml checks the argument.
  *
- * The term "D - period" lets the ping be one heartbeat period late. It matters
- * only if D follows C more closely, as when a backend asks for a heartbeat.
+ * The term "D - period" lets the ping of a leader that has not paused be one
+ * heartbeat period late. It matters only if D follows C more closely, as when a
+ * backend asks for a heartbeat.
  *
  * T never rises within a session. A new leader starts every session with the
  * timeout that it was created with, whatever a later handshake has granted.

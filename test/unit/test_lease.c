@@ -222,6 +222,12 @@ test_reconnect(void)
 	zkl_lease_acked(&l, SEC(107), SEC(107));
 	CHECK_INT(l.deadline, SEC(116), "and stays when the first one is granted again");
 
+	/* the previous worker had saved the shorter timeout, but not published its deadline */
+	zkl_lease_start(&l, SEC(10), 0);
+	l.deadline = SEC(200);
+	zkl_lease_connected(&l, SEC(10), SEC(108));
+	CHECK_INT(l.deadline, SEC(117), "a new worker lowers a deadline that its timeout does not allow");
+
 	/* nothing proven yet stays so */
 	zkl_lease_start(&l, SEC(20), 0);
 	zkl_lease_connected(&l, SEC(4), SEC(105));
