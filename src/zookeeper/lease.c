@@ -82,11 +82,17 @@ zkl_lease_connected(ZklLease *lease, ZklTime timeout, ZklTime handshake)
 		return;
 	}
 
-	/* The chain relies on the order of messages between one node and its leader. */
+	/*
+	 * The chain relies on the order of messages between one node and its
+	 * leader.
+	 */
 	lease->handshake = handshake;
 	lease->nhistory = 0;
 
-	/* A new worker can inherit a deadline that is older than the shortest timeout. */
+	/*
+	 * A new worker can inherit a deadline that is older than the shortest
+	 * timeout.
+	 */
 	lease->timeout = min_time(lease->timeout, timeout);
 	lease->deadline = min_time(lease->deadline, deadline_after(lease, handshake));
 }

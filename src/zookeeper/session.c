@@ -272,7 +272,10 @@ open_client(Zk *zk, ZklTime now)
 	char	   *hosts = NULL;
 	ZklRelayTarget relayed = zk_relay_target(zk);
 
-	/* Asking for less than the session has could shorten it without our knowing. */
+	/*
+	 * Asking for less than the session has could shorten it without our
+	 * knowing.
+	 */
 	int			timeout_ms = (int) (Max(zk->target.session_timeout, zk->lease.timeout) / 1000);
 
 	assert(zk->link == LINK_NONE && zk->addresses != NULL);

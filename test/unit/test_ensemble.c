@@ -54,7 +54,7 @@ static bool refuses;			/* takes no request */
 static int	kicked;
 static ZklTime requested;		/* the timeout that the latest handle asks for */
 static ZklTime granted;			/* the timeout of the next handshake */
-static char conditions[256];		/* of the latest write that had some */
+static char conditions[256];	/* of the latest write that had some */
 
 static bool
 take(ZklOp *op, ZklOpKind kind, const char *path)
@@ -358,7 +358,8 @@ static void *memory;
 static ZklSaved saved[SLOTS];
 static uint32_t serial;
 
-static int	timeouts_logged;	/* lines about a timeout that does not apply yet */
+static int	timeouts_logged;	/* lines about a timeout that does not apply
+								 * yet */
 
 static void
 count_log_line(ZklLogLevel level, const char *message, const char *detail, const char *hint)

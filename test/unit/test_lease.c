@@ -222,7 +222,10 @@ test_reconnect(void)
 	zkl_lease_acked(&l, SEC(107), SEC(107));
 	CHECK_INT(l.deadline, SEC(116), "and stays when the first one is granted again");
 
-	/* the previous worker had saved the shorter timeout, but not published its deadline */
+	/*
+	 * the previous worker had saved the shorter timeout, but not published
+	 * its deadline
+	 */
 	zkl_lease_start(&l, SEC(10), 0);
 	l.deadline = SEC(200);
 	zkl_lease_connected(&l, SEC(10), SEC(108));
@@ -598,7 +601,11 @@ connect_to(Model *m, int server)
 	e.connection = m->connection;
 	e.session = m->my_session;
 	e.stamp = m->now;
-	/* a handle asks for what it was granted last, and a new one for the setting */
+
+	/*
+	 * a handle asks for what it was granted last, and a new one for the
+	 * setting
+	 */
 	e.timeout = m->my_session != 0 && chance(m, 2) ? m->my_timeout : m->wanted;
 	if (e.timeout > m->granted[server])
 		e.timeout = m->granted[server];
@@ -953,7 +960,10 @@ at_leader_hello(Model *m, Event e)
 	}
 	else if (e.timeout < m->my_timeout)
 	{
-		/* no rule can know of this before the reply; doc/guarantees.md says so */
+		/*
+		 * no rule can know of this before the reply; doc/guarantees.md says
+		 * so
+		 */
 		if (e.connection != m->connection)
 			return;
 		m->shrinking = true;
@@ -1047,7 +1057,10 @@ at_fault(Model *m, Event e)
 static void
 happen(Model *m, Event e)
 {
-	/* what an earlier leader and its followers had not sent to the client is lost */
+	/*
+	 * what an earlier leader and its followers had not sent to the client is
+	 * lost
+	 */
 	if (e.process != CLIENT && e.epoch != 0 && e.epoch != m->epoch)
 		return;
 	switch (e.type)

@@ -220,7 +220,10 @@ find_current(Connection *conn, uint64_t *tag, ZklTime now)
 			*tag = identity->tag;
 	}
 
-	/* A diverged member is still in the cluster, so it must not pass for a new one. */
+	/*
+	 * A diverged member is still in the cluster, so it must not pass for a
+	 * new one.
+	 */
 	for (int k = 0; k < survey->n && *tag == 0; k++)
 	{
 		const Identity *identity = &survey->identities[k];
@@ -445,7 +448,10 @@ etcd_choice_advance(Connection *conn, ZklTime now)
 	}
 	if (own != NULL && etcd_standing_of(conn->choice, own->address) == DIVERGED)
 	{
-		/* What this member has shown grants nothing until the next connection is checked. */
+		/*
+		 * What this member has shown grants nothing until the next connection
+		 * is checked.
+		 */
 		chooser->unchecked_since = now;
 		chooser->unchecked_until = 0;
 	}

@@ -20,7 +20,8 @@ struct Survey
 	uint64_t	tag;			/* of the result's addresses; 0 = none has one */
 	ZklEtcdVote by_checksum;	/* of the addresses with that tag; "cluster"
 								 * is a checksum. It is set last. */
-	bool		key_recreated;	/* several addresses have created the check key */
+	bool		key_recreated;	/* several addresses have created the check
+								 * key */
 	bool		is_repeated;	/* that happened in the previous survey too */
 
 	ZklTime		started;
