@@ -35,7 +35,7 @@ sub has_anchor
 }
 
 # Build output can contain copies of the pages.
-my $generated = qr{^\Q$root\E/(?:\.git|test/build|bench/build|debian/[^/]+)$};
+my $generated = qr{^\Q$root\E/(?:\.git|tmp_check|test/build|bench/build|debian/[^/]+)$};
 my @pages;
 find({ no_chdir => 1, wanted => sub {
 	$File::Find::prune = 1 if $_ =~ $generated;
