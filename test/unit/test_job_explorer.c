@@ -296,6 +296,18 @@ calls_done_tick_skipped(const World *w, const Row *row)
 		row->record.mode != ZKL_JOB_NO_RETRY && strstr(row->record.error, "is skipped") != NULL;
 }
 
+/*
+ * Has a call replaced the error of a failed attempt, although it has nothing new to report? A missing
+ * row is new again when version 1.2 has dropped the owner.
+ */
+static bool
+replaces_cause(const World *w, const Row *before, const Row *row)
+{
+	return w->seen.read_progress && !w->seen.refused && !w->is.loss_untold && w->is.failure == FAILURE_YES &&
+		w->is.phase == PHASE_NONE && row->record.token == before->record.token && (w->is.target_has_row || before->record.owner != 0) &&
+		strstr(before->record.error, "error") != NULL && strstr(row->record.error, "error") == NULL;
+}
+
 static Rule
 check_view(World *w, const Row *row)
 {
@@ -333,6 +345,8 @@ check_step(World *w, const Row *before)
 	if (w->seen.unsteady)
 		return STORED;
 	sim_view(w, &row);
+	if (replaces_cause(w, before, &row))
+		return HIDES_NOTHING;
 	rule = check_ticks(w, before, &row);
 	return rule != KEPT ? rule : check_view(w, &row);
 }

@@ -156,6 +156,17 @@ like($s->query(due('covered', 'target')), qr/ERROR:  55000: .* has no row/, 'wit
 $added = add_tick('covered');
 like($s->query(due('covered', 'target')) . runs('covered'), qr/WARNING: .* lacks .*^done\|\Q$added\E4\|4\z/ms, 'a later tick runs');
 
+foreach my $case ([ delayed => q{retry_delay => '1 h'}, 'busy', 'a' ], [ limited => 'max_attempts => 1', 'not due', 'the tick is skipped' ])
+{
+	my ($name, $setting, $outcome, $beginning) = @$case;
+	finished_job("$name, no row", 'target');
+	lose_row("$name, no row");
+	$s->query("SELECT zk_job_set_retry('$name, no row', $setting), zk_job_add_tick('$name, no row')");
+	$s->query(due("$name, no row", 'target', 'SELECT 1/0'));
+	like($s->query(due("$name, no row", 'target')), qr/WARNING: .* lacks .*no row.*^$outcome/ms, "$name: the call after a failure warns of the missing row");
+	like(job($node_b, "$name, no row", 'last_error'), qr/^$beginning.*22012.*the target lacks/, "$name: last_error keeps the failure");
+}
+
 # Removing a job
 my %removed = (
 	waiting => [ $t2, "SELECT zk_job_schedule('waiting', '1 hour', mode => 'target', first_at => '$t2')" ],

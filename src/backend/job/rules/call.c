@@ -128,18 +128,22 @@ note_missed_tick(const ZklCall *call, ZklRecord *record)
 
 /*
  * A target without a row for the job may have the work of the finished ticks, so none of them may run.
- * An idle call says so only once.
+ * An idle call says so only once. Only a refusal replaces the error of an attempt that followed the text.
  */
 static bool
 may_run_unmarked(ZklCall *call, ZklRecord *record, bool runs)
 {
+	bool		refuses = runs && call->plan.tick <= record->last_tick;
+	bool		keeps_error = !refuses && record->owner != 0 && (record->failures > 0 || record->unreported);
+
 	if (!runs && record->error_at > record->started_at && strstr(record->error, NO_ROW_TEXT) != NULL)
 		return false;
-	if (call->reading == ZKL_READING_CURRENT)
+	if (call->reading == ZKL_READING_CURRENT || keeps_error)
 		call->lacked = record->last_tick;
-	zkl_status_note_lack(record, zkl_turns_caller(call->caller),
-						 zkl_status_format("%s: " ZKL_LACK_TEXT NO_ROW_TEXT, call->caller, call->show(record->last_tick)), call->now);
-	if (runs && call->plan.tick <= record->last_tick)
+	if (!keeps_error)
+		zkl_status_note_lack(record, zkl_turns_caller(call->caller),
+							 zkl_status_format("%s: " ZKL_LACK_TEXT NO_ROW_TEXT, call->caller, call->show(record->last_tick)), call->now);
+	if (refuses)
 		call->error = ZKL_CALL_NO_ROW;
 	return runs && call->error == ZKL_CALL_OK;
 }
