@@ -241,6 +241,7 @@ zkl_job_schedule(PG_FUNCTION_ARGS)
 	ZklRecord  *record = &op->store.record;
 	ZklRecord	old;
 	ZklDefinition definition = {.old = &old, .has_first_at = !PG_ARGISNULL(ARG_FIRST_AT)};
+	TimestampTz last;			/* an unfinished tick stops the calls too */
 
 	definition.transaction_start = GetCurrentTransactionStartTimestamp();
 	do
@@ -264,10 +265,11 @@ zkl_job_schedule(PG_FUNCTION_ARGS)
 		ereport(WARNING,
 				(errmsg("job \"%s\" gives up the ticks of its old schedule that were due", op->job),
 				 errdetail("The first of them is %s.", timestamptz_to_str(op->change.given_up))));
-	if (zkl_status_is_off_schedule(record, &definition.calendar))
+	last = record->mode == ZKL_JOB_TARGET ? record->last_tick : Max(record->last_tick, op->change.claimed);
+	if (zkl_status_is_off_schedule(record, &definition.calendar, last))
 		ereport(WARNING,
 				(errmsg("job \"%s\" cannot run, because its last tick is not in this schedule", op->job),
-				 errdetail("The last tick is %s. It was added, or belongs to another schedule.", timestamptz_to_str(record->last_tick)),
+				 errdetail("The last tick is %s. It was added, or belongs to another schedule.", timestamptz_to_str(last)),
 				 errhint("Call zk_job_skip with that tick, or with the current time.")));
 	if (definition.has_first_at)
 		zkl_warn_about_session_zone(fcinfo, ARG_FIRST_AT, record->zone);

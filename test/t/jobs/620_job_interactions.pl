@@ -183,6 +183,10 @@ foreach my $name (sort keys %removed)
 		"$name: zk_job_unschedule names the first tick that it gives up");
 }
 $other->query(q{SELECT zk_job_end('behind')});
+like($s->query("SELECT zk_job_schedule('failed', '1 hour', first_at => '$t0'::timestamptz - interval '1 min')"),
+	qr/WARNING: .* cannot run.*\nDETAIL:  The last tick is \Q$t0/, 'a new schedule warns that it lacks the failed tick');
+$s->query("SELECT zk_job_skip('failed', '$t0')");
+like($s->query(due('failed', 'retry')), qr/^done/m, 'the skip of its hint lets the job run');
 foreach my $mode ('retry', 'no retry', 'target')
 {
 	finished_job("done $mode", $mode);

@@ -16,7 +16,7 @@
 void
 zkl_change_init(ZklChange *change, const char *user, ZklShowInstant show)
 {
-	ZklChange	empty = {.user = user, .show = show, .given_up = NONE, .running = NONE, .added = NONE, .reopened = NONE};
+	ZklChange	empty = {.user = user, .show = show, .claimed = NONE, .given_up = NONE, .running = NONE, .added = NONE, .reopened = NONE};
 
 	*change = empty;
 }
@@ -270,7 +270,7 @@ zkl_change_add_tick(ZklChange *change, ZklRecord *record)
 	if (change->added != NONE && record->skipped_to == change->added)
 		return ZKL_CHANGE_OK;
 	refresh(change, record);
-	if (zkl_status_is_off_schedule(record, change->calendar))
+	if (zkl_status_is_off_schedule(record, change->calendar, record->last_tick))
 		return ZKL_CHANGE_OFF_SCHEDULE;
 	change->added = change->given_up = NONE;
 	change->tick = record->unreported ? record->tick : zkl_status_next_tick(record, change->calendar, change->now);

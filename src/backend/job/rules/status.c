@@ -291,9 +291,9 @@ zkl_status_next_tick(const ZklRecord *record, const ZklCalendar *calendar, int64
 }
 
 bool
-zkl_status_is_off_schedule(const ZklRecord *record, const ZklCalendar *calendar)
+zkl_status_is_off_schedule(const ZklRecord *record, const ZklCalendar *calendar, int64_t last_tick)
 {
-	ZklProgress progress = {.last = record->last_tick, .unfinished = ZKL_CALENDAR_NONE, .skipped_to = record->skipped_to};
+	ZklProgress progress = {.last = last_tick, .unfinished = ZKL_CALENDAR_NONE, .skipped_to = record->skipped_to};
 
 	/* This verdict does not depend on the current time. */
 	return zkl_calendar_plan(calendar, &progress, false, ZKL_CALENDAR_NONE, ZKL_CALENDAR_NONE).verdict == ZKL_VERDICT_OFF_SCHEDULE;
@@ -311,7 +311,7 @@ find_obstacle(const ZklRecord *record, const ZklCalendar *calendar, int64_t now)
 			"the last tick is in the future; correct the clocks, and set a past tick with zk_tick_reset";
 	if (zkl_status_is_future(record->skipped_to, now))
 		return "ticks are skipped up to a future time; correct the clocks, and call zk_job_skip with a past time";
-	if (calendar != NULL && zkl_status_is_off_schedule(record, calendar))
+	if (calendar != NULL && zkl_status_is_off_schedule(record, calendar, record->last_tick))
 		return "the last tick is not in the schedule; reset it to a tick, or skip it";
 	if (record->unreported && record->attempt_timeout > 0 && now - record->started_at > record->attempt_timeout + TIMEOUT_GRACE)
 		return "the attempt is past its timeout and keeps the lock; check whether its commit waits for a synchronous standby";

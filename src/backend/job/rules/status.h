@@ -99,8 +99,8 @@ extern int64_t zkl_status_position(const ZklRecord *record);
 /* Returns the tick that runs next. An unreported attempt counts as running, here and below. */
 extern int64_t zkl_status_next_tick(const ZklRecord *record, const ZklCalendar *calendar, int64_t now);
 
-/* Is the last tick outside the schedule? Every call then fails before it starts an attempt. */
-extern bool zkl_status_is_off_schedule(const ZklRecord *record, const ZklCalendar *calendar);
+/* Is this last tick outside the schedule? Every call then fails before it starts an attempt. */
+extern bool zkl_status_is_off_schedule(const ZklRecord *record, const ZklCalendar *calendar, int64_t last_tick);
 
 /*
  * Returns the state of a job. "record" is NULL if it is invalid. "calendar" is NULL if the job has no
