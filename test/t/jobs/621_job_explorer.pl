@@ -28,6 +28,7 @@ my %faults = (
 		'record->timeout > 0 && now - record->started_at > record->timeout' ],
 	'a committed tick stays skipped' => [ 6, 'status.c', 'tick == record->tried_tick &&', 'false &&' ],
 	'a target without marks repeats ticks' => [ 1, 'call.c', 'call->error = ZKL_CALL_NO_ROW;', '(void) 0;' ],
+	'a missing row replaces the error of an attempt' => [ 5, 'call.c', 'if (!keeps_error)', 'if (true)' ],
 	'a key is not stored' => [ 7, 'record.c', '&& record->unreported && *number != record->timeout', '&& false' ]);
 
 sub object
