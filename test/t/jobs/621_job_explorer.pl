@@ -19,7 +19,7 @@ my @compile = ($ENV{CC} // 'cc', qw(-std=gnu11 -D_GNU_SOURCE -O2 -Isrc));
 # Each has the number of the rule that it breaks, a file, a text there, and its replacement.
 my %faults = (
 	'undoing a skip uncovers an added tick' =>
-	  [ 3, 'change.c', '{record->last_tick, change->last, change->claimed,', '{may_have_tick ? NONE : record->last_tick,' ],
+	  [ 6, 'change.c', '{record->last_tick, change->last, change->claimed,', '{may_have_tick ? NONE : record->last_tick,' ],
 	'undoing a skip opens the ticks of a target' => [ 1, 'change.c', 'lowest = zkl_later(lowest, record->floor);', '(void) 0;' ],
 	'max_attempts prevents a takeover' => [ 4, 'call.c', ' || record->max_attempts > 0;', ';' ],
 	'a skip hides a lost tick' => [ 5, 'call.c', ' && record->last_tick <= call->claimed;', ';' ],
@@ -60,7 +60,7 @@ foreach my $name (sort keys %faults)
 	my $output = explore({ %objects, $file => object("$dir/faulty.c") }, 4, $rule);
 	my ($broken) = $output =~ /^not ok $rule - (.*)$/m;
 	ok(defined $broken, "the gate's depth finds: $name");
-	note $output =~ /^# (broken: \Q$broken\E\n(?:#   .*\n)+)/m if defined $broken;
+	note map { s/^# //mgr } $output =~ /^(# broken: \Q$broken\E\n(?:#   .*\n)+)/m if defined $broken;
 }
 
 my $depth = $ENV{EXPLORER_DEPTH} // 5;
