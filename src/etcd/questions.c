@@ -47,6 +47,7 @@ etcd_ask(Etcd *etcd, const ZklQuestion *question)
 		asked->begun = false;
 		asked->retry_at = 0;
 		asked->rows = ZKL_ANSWER_ROWS;
+		asked->with_members = false;
 		asked->turn++;
 		asked->question = *question;
 	}
@@ -108,6 +109,25 @@ get_queue(Etcd *etcd, EtcdTxn *txn, const char *name)
 	return etcd_get_all(&etcd->arena, txn, ETCD_THEN, prefix);
 }
 
+/* Add the reads of all member keys. They leave out the folders of jobs and ticks, which can be large. */
+static void
+get_members(Etcd *etcd, EtcdTxn *txn)
+{
+	static const char *const ranges[][2] = {{"/", "/jobs/"}, {"/jobs0", "/ticks/"}, {"/ticks0", "0"}};
+
+	for (size_t i = 0; i < sizeof(ranges) / sizeof(ranges[0]); i++)
+	{
+		char		key[KEY_SIZE];
+		EtcdRange  *range;
+
+		snprintf(key, sizeof(key), "%s/.zklock%s", etcd->target.root, ranges[i][0]);
+		range = etcd_get(&etcd->arena, txn, ETCD_THEN, key);
+		snprintf(key, sizeof(key), "%s/.zklock%s", etcd->target.root, ranges[i][1]);
+		range->range_end = etcd_bytes(&etcd->arena, key);
+		range->keys_only = true;
+	}
+}
+
 /*
  * Of a contender to be asked or removed, its create_revision tells which one it is: names
  * are used again, and those of others can be any bytes.
@@ -135,7 +155,10 @@ begin(Etcd *etcd, int place, ZklTime now)
 		range->limit = asked->rows;
 		range->sort_target = ZKLOCK__ETCD__RANGE_REQUEST__SORT_TARGET__CREATE;
 		range->sort_order = ZKLOCK__ETCD__RANGE_REQUEST__SORT_ORDER__ASCEND;
-		etcd_beside_ask(etcd, txn, asked->question.name);
+		if (asked->with_members)
+			get_members(etcd, txn);
+		else
+			etcd_beside_ask(etcd, txn, asked->question.name);
 	}
 	else
 		range->min_create_revision = range->max_create_revision = asked->question.token;
@@ -276,6 +299,33 @@ add_row(Etcd *etcd, ZklAnswer *rows, const char *lock, const EtcdKv *kv)
 	return row;
 }
 
+/* Has the session of this contender a member key? The parts after the first are those of get_members(). */
+static bool
+has_member(const EtcdTxnResponse *txn, const ZklContenderRow *row)
+{
+	int			place;
+	char		suffix[18];
+	size_t		len = (size_t) snprintf(suffix, sizeof(suffix), "-%016" PRIx64, (uint64_t) etcd_session_of(row->contender, &place));
+
+	for (size_t i = 1; i < txn->n_responses; i++)
+	{
+		const EtcdRangeResponse *range = etcd_part_range(txn, i);
+
+		for (size_t k = 0; range != NULL && k < range->n_kvs; k++)
+		{
+			const EtcdKv *kv = range->kvs[k];
+
+			if (kv->key.len >= len && memcmp(kv->key.data + kv->key.len - len, suffix, len) == 0)
+				return true;
+		}
+	}
+	return false;
+}
+
+/*
+ * A key that is named like a zklock server's, but has other data, may have been overwritten. The queue
+ * is then read again with the member keys, which tell whether that server's session exists.
+ */
 static void
 on_queue(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 {
@@ -284,15 +334,29 @@ on_queue(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 	const EtcdRangeResponse *range;
 	ZklAnswer  *rows;
 
-	(void) now;
 	if (asked == NULL || (txn = etcd_asked_txn(etcd, call, answer)) == NULL)
 		return;
 	range = etcd_part_range(txn, 0);
 	rows = etcd_alloc(&etcd->reporter, sizeof(ZklAnswer) + ZKL_ANSWER_ROWS * sizeof(ZklContenderRow));
 	for (size_t k = 0; range != NULL && k < range->n_kvs && rows->nrows < ZKL_ANSWER_ROWS; k++)
-		(void) add_row(etcd, rows, asked->question.name, range->kvs[k]);
+	{
+		ZklContenderRow *row = add_row(etcd, rows, asked->question.name, range->kvs[k]);
+
+		if (row->ours || row->foreign)
+			continue;
+		if (!asked->with_members)
+		{
+			free(rows);
+			asked->with_members = true;
+			asked->begun = false;
+			asked->retry_at = now;
+			return;
+		}
+		row->foreign = !has_member(txn, row);
+	}
 	rows->contenders = range != NULL ? (int) Min(range->count, INT32_MAX) : 0;
-	etcd_beside_tell(etcd, txn, 1, asked->question.name);
+	if (!asked->with_members)
+		etcd_beside_tell(etcd, txn, 1, asked->question.name);
 	etcd_asked_answer(etcd, call->place, rows, ZKL_ANSWER_OK, "");
 }
 
