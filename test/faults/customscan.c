@@ -42,8 +42,8 @@ end_scan(CustomScanState *node)
 }
 
 static const CustomExecMethods exec_methods = {
-	.CustomName = "nothing",.BeginCustomScan = begin_scan,.ExecCustomScan = next_row,
-	.EndCustomScan = end_scan,.ReScanCustomScan = end_scan
+	.CustomName = "nothing", .BeginCustomScan = begin_scan, .ExecCustomScan = next_row,
+	.EndCustomScan = end_scan, .ReScanCustomScan = end_scan
 };
 
 static Node *
@@ -55,7 +55,7 @@ create_state(CustomScan *scan)
 	return (Node *) state;
 }
 
-static const CustomScanMethods scan_methods = {.CustomName = "nothing",.CreateCustomScanState = create_state};
+static const CustomScanMethods scan_methods = {.CustomName = "nothing", .CreateCustomScanState = create_state};
 
 static Plan *
 plan_path(PlannerInfo *root, RelOptInfo *rel, CustomPath *path, List *tlist, List *clauses, List *plans)
@@ -68,7 +68,7 @@ plan_path(PlannerInfo *root, RelOptInfo *rel, CustomPath *path, List *tlist, Lis
 	return &scan->scan.plan;
 }
 
-static const CustomPathMethods path_methods = {.CustomName = "nothing",.PlanCustomPath = plan_path};
+static const CustomPathMethods path_methods = {.CustomName = "nothing", .PlanCustomPath = plan_path};
 
 static bool
 is_table(const RangeTblEntry *rte, const char *name)
