@@ -19,6 +19,7 @@
 use strict;
 use warnings;
 
+use List::Util qw(min);
 use Test::More;
 use Time::HiRes qw(time sleep);
 use ZkTest;
@@ -91,7 +92,7 @@ sub start
 }
 
 # How long a whole transaction takes, to stop it anywhere in it; with some to spare, since
-# it varies.
+# it varies. The trials correct it, because the machine's load changes.
 my %duration;
 my $number = 0;
 my $remote;    # process of A's dblink connection
@@ -151,18 +152,22 @@ sub trial
 	# A holder writes more than once: every other A comes with a token that is the mark
 	# already, and then changes no row of zk_fence that B could wait for.
 	$observer->query("SELECT zk_fence_check('r', $n)") if $number % 2;
+	my $started = time;
 	my ($a, $pid) = start($way, $level, ++$number, 'A', $n);
 
 	sleep rand 1.5 * $duration{$way};
 	kill 'STOP', $pid;
+	my $elapsed = time - $started;
 	poll_until(sub { process_state($pid) eq 'T' }) // die 'A does not stop';
 	if ($a->answered)
 	{
+		$duration{$way} = min($duration{$way}, $elapsed);
 		kill 'CONT', $pid;
 		$a->wait;
 		$holder{A}->query(q{SELECT zk_lock_release_all()});
 		return;
 	}
+	$duration{$way} *= 1.05;
 
 	# The lock goes to B.
 	my ($node) = contenders($zk, 'r');
