@@ -34,7 +34,8 @@ sub wait_for_another_worker
 # would swallow the wake-ups of PostgreSQL's latches.
 my $worker = worker_pid();
 my @tasks = glob "/proc/$worker/task/*/status";
-my $relay_threads = $ENV{ZKLOCK_SECURE} ? 1 : 0;
+# The relay has one thread, and another that obtains Kerberos tickets.
+my $relay_threads = $ENV{ZKLOCK_SECURE} ? 2 : 0;
 is(scalar @tasks, on_etcd() ? 1 : 4 + $relay_threads,
 	on_etcd() ? 'the worker has one thread' : 'the worker has the two threads of the client library, and the one that watches over them');
 foreach my $status (@tasks)
