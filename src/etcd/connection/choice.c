@@ -177,7 +177,8 @@ static void
 schedule(Chooser *chooser, SurveyReason reason, ZklTime due)
 {
 	chooser->due = chooser->wanted == SURVEY_NONE ? due : Min(chooser->due, due);
-	chooser->wanted = Max(chooser->wanted, reason);
+	if (reason > chooser->wanted)
+		chooser->wanted = reason;
 }
 
 static void

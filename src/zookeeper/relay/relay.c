@@ -9,6 +9,7 @@
  */
 #include "zookeeper/relay/relay.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <locale.h>
 #include <netinet/in.h>
@@ -114,6 +115,7 @@ choose_server(ZklRelay *relay)
 			best_is_ready = ready;
 		}
 	}
+	assert(best >= 0);
 	relay->current = best;
 	pthread_mutex_unlock(&relay->mutex);
 	return &relay->candidates[best];

@@ -69,7 +69,7 @@ has_prefix(Span span, const char *prefix)
 static bool
 is_among(Span span, const char *words, size_t cut)
 {
-	for (size_t len; *words != '\0'; words += len + (words[len] == ' '))
+	for (size_t len; *words != '\0'; words += len + strspn(words + len, " "))
 	{
 		len = strcspn(words, " ");
 		if (span.len == (cut > 0 ? cut : len) && begins_with(span, words, span.len))
@@ -243,7 +243,7 @@ put_item(Output *out, Span item, ZklCronField field, bool day_is_open, ZklPatter
 	if (((field == ZKL_CRON_MINUTE && is_among(rest, "/60", 0)) || (field == ZKL_CRON_HOUR && is_among(rest, "/24", 0))) &&
 		(is_star || needs_end))
 	{
-		put(out, is_star ? "0" : range.at, range.len);
+		put(out, is_star ? "0" : range.at, is_star ? 1 : range.len);
 		return true;
 	}
 	put_with_short_names(out, range, field);
