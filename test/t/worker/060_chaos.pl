@@ -360,6 +360,8 @@ foreach my $lock (sort keys %grants_of)
 }
 is($violations, 0, 'never two holders, no stale commit, tokens rise in the order of the grants');
 diag join "\n", "seed $seed", @violations if $violations;
+diag 'the nodes of ZooKeeper report different data, so they may have lost writes: see "Versions" in doc/zookeeper.md'
+  if $violations && grep { slurp_file($zk->_log_file($_)) =~ /Digests are not matching/ } $zk->all;
 
 cmp_ok(scalar @grants, '>', 20 * $minutes, scalar(@grants) . ' grants, ' . scalar(@commits) . ' rows committed');
 cmp_ok($count{'three or more at once'} // 0, '>', 0, 'calls for three or more locks succeeded');
