@@ -75,6 +75,8 @@ sub new
 
 sub stop { my ($self) = @_; return stop_relay($self->{relay}); }
 sub hosts { my ($self) = @_; return $self->{hosts}; }
+sub all { my ($self) = @_; return $self->{coordinator}->all; }
+sub pid { my ($self, $node) = @_; return $self->{coordinator}->pid($node); }
 sub product { my ($self) = @_; return $self->{coordinator}->product; }
 sub revision { my ($self) = @_; return $self->{coordinator}->revision; }
 sub v3 { my ($self, @arguments) = @_; return $self->{coordinator}->v3(@arguments); }
