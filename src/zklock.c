@@ -31,10 +31,17 @@ PG_MODULE_MAGIC_EXT(.name = "zklock", .version = ZKLOCK_VERSION);
 PGDLLEXPORT void _PG_init(void);
 
 ZKL_SQL_FUNCTION(zkl_library_1_4);
+ZKL_SQL_FUNCTION(zkl_library_1_5);
 
-/* Never called. The update script looks this symbol up, so that it fails with an older library. */
+/* Never called. Each update script looks its symbol up, so that it fails with an older library. */
 Datum
 zkl_library_1_4(PG_FUNCTION_ARGS)
+{
+	PG_RETURN_VOID();
+}
+
+Datum
+zkl_library_1_5(PG_FUNCTION_ARGS)
 {
 	PG_RETURN_VOID();
 }

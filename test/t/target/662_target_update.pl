@@ -40,17 +40,19 @@ FROM pg_class c WHERE relname ~ '^zk_' ORDER BY relname;
 SELECT pg_get_triggerdef(oid) FROM pg_trigger ORDER BY 1;
 END
 
-foreach my $schema (qw(public zk))
+foreach my $case ([qw(1.3 public)], [qw(1.3 zk)], [qw(1.4 public)], [qw(1.4 zk)])
 {
+	my ($release, $schema) = @$case;
+	my $name = $schema . '_' . $release =~ tr/./_/r;
 	my $path = "SET search_path = $schema;";
 	my $create = "SET client_min_messages = warning; CREATE SCHEMA IF NOT EXISTS $schema; $path";
-	$db = create_database($node, "new_$schema");
+	$db = create_database($node, "new_$name");
 	install_target($node, $db, "$create SET client_min_messages = notice");
 	my $expected = must('owner', $path . $setup) && must('owner', $path . $objects);
 
-	$db = create_database($node, "old_$schema");
-	must('owner', $create . slurp_file(dirname(target_file()) . '/../test/released/zklock-target--1.3.sql') . $setup);
-	is(must('owner', "SELECT obj_description('$schema.zk_fence'::regclass)"), 'zklock-target 1.3', "$schema: the released file is installed");
+	$db = create_database($node, "old_$name");
+	must('owner', $create . slurp_file(dirname(target_file()) . "/../test/released/zklock-target--$release.sql") . $setup);
+	is(must('owner', "SELECT obj_description('$schema.zk_fence'::regclass)"), "zklock-target $release", "$schema: the file of $release is installed");
 	my $marks = "$path SELECT tableoid, * FROM zk_fence; SELECT tableoid, * FROM zk_fence_writer";
 	my $before = must('owner', $marks);
 	my $job = ZkTest::Session->new($node, database => $db, user => 'billing');
