@@ -332,6 +332,8 @@ typedef struct ZklQuestion
 	char		cursor[ZKL_CURSOR_SIZE];	/* LIST_LOCKS, LIST_JOBS */
 	bool		may_be_stale;	/* READ_NOTE */
 	int			enough;			/* READ_NOTE */
+	bool		reports_work;	/* WRITE_NOTE: it permits no work to start, so
+								 * it need not wait for a check of the server */
 } ZklQuestion;
 
 /* Sets the folder that has the notes of a kind. */
@@ -625,7 +627,7 @@ typedef struct ZklCoordinatorOps
  * with the same sizes, in case that the number was forgotten.
  * ------------------------------------------------------------------------
  */
-#define ZKL_LIBRARY_NUMBER	9
+#define ZKL_LIBRARY_NUMBER	10
 #define ZKL_LIBRARY_SIZES \
 	{ \
 		sizeof(ZklCoordinatorOps), sizeof(ZklTarget), sizeof(ZklHost), sizeof(ZklWant), \

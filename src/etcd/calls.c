@@ -89,7 +89,11 @@ may_watch(const Etcd *etcd)
 void
 etcd_calls_advance(Etcd *etcd, ZklTime now)
 {
+	bool		withheld = etcd_choice_withholds_grants(&etcd->conn);
+
 	etcd_connection_advance(&etcd->conn, answer_by(etcd), now);
+	if (withheld && !etcd_choice_withholds_grants(&etcd->conn))
+		etcd_contenders_settle(etcd);
 	if (may_watch(etcd))
 		etcd_watch_stream_advance(etcd, now);
 }

@@ -74,7 +74,7 @@ etcd_questions_send(Etcd *etcd, ZklTime now)
 			continue;
 		/* a tick that is claimed on a diverged member alone would run again */
 		if (asked->question.kind == ZKL_QUESTION_WRITE_NOTE && asked->question.note.kind != ZKL_NOTE_WAITS &&
-			etcd_choice_holds_requests(&etcd->conn))
+			!asked->question.reports_work && etcd_choice_is_unchecked(&etcd->conn))
 			continue;
 		if (asked->question.kind == ZKL_QUESTION_READ_NOTE ||
 			asked->question.kind == ZKL_QUESTION_WRITE_NOTE)
@@ -116,16 +116,7 @@ get_members(Etcd *etcd, EtcdTxn *txn)
 	static const char *const ranges[][2] = {{"/", "/jobs/"}, {"/jobs0", "/ticks/"}, {"/ticks0", "0"}};
 
 	for (size_t i = 0; i < sizeof(ranges) / sizeof(ranges[0]); i++)
-	{
-		char		key[KEY_SIZE];
-		EtcdRange  *range;
-
-		snprintf(key, sizeof(key), "%s/.zklock%s", etcd->target.root, ranges[i][0]);
-		range = etcd_get(&etcd->arena, txn, ETCD_THEN, key);
-		snprintf(key, sizeof(key), "%s/.zklock%s", etcd->target.root, ranges[i][1]);
-		range->range_end = etcd_bytes(&etcd->arena, key);
-		range->keys_only = true;
-	}
+		(void) etcd_get_own_keys(&etcd->arena, txn, etcd->target.root, ranges[i][0], ranges[i][1]);
 }
 
 /*
@@ -304,8 +295,9 @@ static bool
 has_member(const EtcdTxnResponse *txn, const ZklContenderRow *row)
 {
 	int			place;
-	char		suffix[18];
-	size_t		len = (size_t) snprintf(suffix, sizeof(suffix), "-%016" PRIx64, (uint64_t) etcd_session_of(row->contender, &place));
+	int64_t		session = etcd_session_of(row->contender, &place);
+	char		suffix[sizeof("-0123456789abcdef")] = "";
+	size_t		len = sizeof(suffix) - 1;
 
 	for (size_t i = 1; i < txn->n_responses; i++)
 	{
@@ -315,7 +307,10 @@ has_member(const EtcdTxnResponse *txn, const ZklContenderRow *row)
 		{
 			const EtcdKv *kv = range->kvs[k];
 
-			if (kv->key.len >= len && memcmp(kv->key.data + kv->key.len - len, suffix, len) == 0)
+			if (kv->key.len < len)
+				continue;
+			memcpy(suffix, kv->key.data + kv->key.len - len, len);
+			if (zkl_member_session(suffix, "") == session)
 				return true;
 		}
 	}

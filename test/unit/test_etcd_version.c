@@ -59,6 +59,7 @@ main(void)
 		{"receives a snapshot", "3.4.37", "3.4.38"},
 		{"receives a snapshot", "3.5.22", "3.5.23"},
 		{"receives a snapshot", "3.6.4", "3.6.5"},
+		{"disconnects during a read", "3.5.6", "3.5.7"},
 		{"stale data", "3.4.41", "3.4.42"},
 		{"stale data", "3.5.27", "3.5.28"},
 		{"stale data", "3.6.8", "3.6.9"},

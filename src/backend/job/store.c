@@ -156,6 +156,7 @@ write_text(ZklStore *store, const char *text)
 	ZklDesk    *answer;
 	bool		written;
 
+	question.reports_work = is_optional(store);
 	question.note.version = store->version;
 	question.note.len = (int) strlcpy(question.note.data, text, sizeof(question.note.data));
 	store->sent = true;

@@ -69,6 +69,7 @@ typedef struct Job
 	bool		operated;		/* an operator asks: he has a desk of his own */
 	bool		may_be_stale;	/* it is only read, with one request */
 	bool		read_only;		/* the caller will not create it */
+	bool		reports_work;	/* see ZklQuestion */
 	bool		scheduled;		/* an operator has added the name, so it is
 								 * not charged to the role */
 	int64		version;		/* 0 = there is none */
@@ -175,7 +176,7 @@ refuse_what_is_not_understood(const Job *job)
 static bool
 write_job(Job *job, const ZklTicks *ticks)
 {
-	ZklQuestion question = {.kind = ZKL_QUESTION_WRITE_NOTE};
+	ZklQuestion question = {.kind = ZKL_QUESTION_WRITE_NOTE, .reports_work = job->reports_work};
 	bool		adds = ticks != NULL && job->version == 0;
 	bool		charged = adds && !job->scheduled;
 	ZklDesk    *answer;
@@ -572,6 +573,7 @@ finish(const Claim *claim)
 	int			attempts = 0;
 
 	strlcpy(job->name, claim->name, sizeof(job->name));
+	job->reports_work = true;
 	read_job(job);
 	do
 	{

@@ -71,6 +71,7 @@ on_login(Connection *conn, Request *call, const Answer *answer, ZklTime now)
 	etcd_trouble(conn->reporter, ZKL_TROUBLE_LOGIN, "");
 	conn->auth.logins++;
 	conn->auth.login_answered = now;
+	conn->auth.login_took = now - conn->auth.login_sent;
 	etcd_logged_in(conn, now);
 }
 
@@ -153,6 +154,13 @@ etcd_login_may_help(Connection *conn, const Request *call, const Answer *answer)
 	return answer->code == ZKL_ETCD_CODE_DENIED &&
 		(call->login != conn->auth.logins || conn->auth.authenticating || conn->auth.token == NULL ||
 		 user_has_changed(conn));
+}
+
+/* Returns true unless the latest login was so slow that another one beside it could cost the lease. */
+bool
+etcd_login_is_quick(const Connection *conn)
+{
+	return conn->auth.login_took <= conn->timeout / 16;
 }
 
 /* Returns the time limit of the login in progress: T/2, and one heartbeat period of slack. */

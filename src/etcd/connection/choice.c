@@ -14,9 +14,9 @@
  * - after each replacement of the lease, and every CHECK_PERIOD, to find diverged members;
  * - again and again, until a majority answers.
  *
- * On a new connection, the steps of the lease do not wait for the comparison of checksums, so it
- * does not shorten the outage that a holder survives. Nor do releases. Requests for locks and writes
- * of the records of jobs wait.
+ * On a new connection, only grants and the writes that start or change a job wait for the
+ * comparison of checksums. The steps of the lease do not, so it does not shorten the outage that a
+ * holder survives. Nor do the requests that lead up to a grant, releases, and reports of work.
  *
  * A list that stands for a single address needs no survey.
  *
@@ -35,11 +35,18 @@
 #include "etcd/connection/standing.h"
 #include "etcd/connection/survey.h"
 
-/* Without a majority, surveys are repeated every T/4, but at least this often. */
+/* Without a majority, a survey is repeated after T/4, or after this time if that is shorter. */
 #define REPEAT_MAX		ZKL_MS(5000)
 
-/* With a majority, surveys start this often. The manual promises one a minute. */
+/*
+ * With a majority, surveys start this often. The manual promises one a minute. Each pause is longer
+ * or shorter by a random time, so that servers that start together do not check together.
+ */
 #define CHECK_PERIOD	ZKL_MS(45000)
+#define CHECK_JITTER	ZKL_MS(7000)
+
+/* The least time that a survey gets after the connection beside it has served. */
+#define OVERLAP_MIN		ZKL_MS(100)
 
 /* Identifies the members of zklock.hosts, in any order and spelling. Never 0. */
 static uint32_t
@@ -60,12 +67,7 @@ hash_of_list(const Connection *conn)
 static const Identity *
 own_identity(const Connection *conn)
 {
-	const Survey *survey = conn->chooser.survey;
-
-	for (int k = 0; survey != NULL && k < survey->n; k++)
-		if (strcmp(survey->identities[k].address, conn->address) == 0)
-			return &survey->identities[k];
-	return NULL;
+	return etcd_survey_own(conn, conn->chooser.survey);
 }
 
 /* ------------------------------------------------------------------------
@@ -126,7 +128,7 @@ show(Connection *conn, ZklTrouble cause, const char *text)
 
 	/* the entry ends if no further survey has a result */
 	if (cause != ZKL_TROUBLES)
-		etcd_trouble_for(conn->reporter, cause, text, conn->timeout * 3 / 2);
+		etcd_trouble_for(conn->reporter, cause, text, conn->timeout * 3 / 2 + conn->chooser.backoff);
 	for (size_t i = 0; i < sizeof(causes) / sizeof(causes[0]); i++)
 		if (causes[i] != cause)
 			etcd_trouble(conn->reporter, causes[i], "");
@@ -181,11 +183,21 @@ schedule(Chooser *chooser, SurveyReason reason, ZklTime due)
 		chooser->wanted = reason;
 }
 
+/* The survey has left something open. Repeat it soon, unless that has been happening for a while. */
+static void
+repeat(Connection *conn, ZklTime now)
+{
+	bool		grants = !conn->choice->conflict && !conn->choice->diverged;
+
+	schedule(&conn->chooser, SURVEY_CHECK, now + Min(conn->stall, REPEAT_MAX) + (grants ? conn->chooser.backoff : 0));
+}
+
 static void
 end_survey(Chooser *chooser)
 {
 	etcd_survey_free(chooser->survey);
 	chooser->survey = NULL;
+	chooser->overlaps = false;
 }
 
 /*
@@ -259,7 +271,6 @@ decide(Connection *conn, ZklTime now)
 	Chooser    *chooser = &conn->chooser;
 	const Survey *survey = chooser->survey;
 	Choice	   *choice = conn->choice;
-	ZklTime		period = Min(conn->stall, REPEAT_MAX);
 	uint64_t	tag;
 	ZklEtcdAction action = zkl_etcd_action(survey->result, find_current(conn, &tag, now));
 
@@ -279,7 +290,7 @@ decide(Connection *conn, ZklTime now)
 				show(conn, ZKL_TROUBLE_PROVISIONAL,
 					 "the choice of the etcd cluster is provisional until a majority of zklock.hosts responds");
 			if (!survey->result.firm)
-				schedule(chooser, SURVEY_CHECK, now + period);
+				repeat(conn, now);
 			break;
 		case ZKL_ETCD_SUSPEND:
 			choice->conflict = true;
@@ -314,7 +325,7 @@ compare(Connection *conn, ZklTime now)
 	chooser->compared = true;
 	etcd_divergence_decide(conn);
 	if (chooser->tag != 0 && !chooser->survey->by_checksum.firm)
-		schedule(chooser, SURVEY_CHECK, now + Min(conn->stall, REPEAT_MAX));
+		repeat(conn, now);
 }
 
 /* Record the addresses that have a tag. Some get it, or their checksum, only after the decision. */
@@ -339,14 +350,28 @@ finish(Connection *conn, ZklTime now)
 {
 	Chooser    *chooser = &conn->chooser;
 	const Identity *own = own_identity(conn);
+	const Survey *survey = chooser->survey;
+	bool		own_is_open = conn->member_cluster != 0 && own != NULL && own->checksum == 0;
 	char		strays[1024];
 
 	if (conn->choice->cluster != 0 && !conn->choice->conflict &&
 		list_answers(conn, true, strays, sizeof(strays)) > 0)
 		log_answers(conn, "zklock: zklock.hosts names members of another etcd cluster, which are not used", strays, NULL, now);
 	/* the majority may not include the member in use */
-	if (conn->member_cluster != 0 && own != NULL && own->checksum == 0)
-		schedule(chooser, SURVEY_CHECK, now + Min(conn->stall, REPEAT_MAX));
+	if (own_is_open)
+		repeat(conn, now);
+	/* a survey with a tag has written to the cluster */
+	if (survey->tag > ONLY_ADDRESS && (own_is_open || !survey->by_checksum.firm))
+		chooser->backoff = Min(2 * chooser->backoff + RETRY_PERIOD, CHECK_PERIOD);
+	else
+		chooser->backoff = 0;
+	chooser->token_failed = false;
+	for (int k = 0; k < survey->n; k++)
+	{
+		const Identity *identity = &survey->identities[k];
+
+		chooser->token_failed |= identity->reuses_token && identity->cluster != 0 && identity->checksum == 0;
+	}
 	chooser->unverified_since = 0;
 	chooser->key_recreated = chooser->survey->key_recreated;
 	end_survey(chooser);
@@ -357,7 +382,27 @@ static bool
 may_start(const Connection *conn)
 {
 	return conn->chooser.survey == NULL && conn->chooser.wanted != SURVEY_NONE &&
-		(conn->member_cluster != 0 || conn->chooser.met_stray);
+		(conn->member_cluster != 0 || conn->chooser.met_stray || conn->chooser.starts_early);
+}
+
+/*
+ * A login costs a member a bcrypt hash, so a routine survey uses the session's token. A member of
+ * another cluster can leave a request with that token unanswered. The next survey then logs in.
+ */
+static void
+start_survey(Connection *conn, ZklTime now)
+{
+	Chooser    *chooser = &conn->chooser;
+	Survey	   *survey = etcd_survey_start(conn, now);
+
+	survey->is_repeated = chooser->key_recreated;
+	survey->reuses_token = chooser->wanted == SURVEY_CHECK && conn->served && chooser->unchecked_since == 0 && !chooser->token_failed;
+	chooser->survey = survey;
+	chooser->reason = chooser->wanted;
+	chooser->wanted = SURVEY_NONE;
+	chooser->decided = chooser->compared = chooser->met_stray = chooser->starts_early = false;
+	chooser->earliest = now + RETRY_PERIOD;
+	schedule(chooser, SURVEY_CHECK, now + CHECK_PERIOD - CHECK_JITTER + survey->lease % (2 * CHECK_JITTER));
 }
 
 /* A session waits at most T/8 for the tag of a new address, because its lease is running. */
@@ -370,8 +415,10 @@ verify_until(const Connection *conn)
 }
 
 /*
- * The survey for a new connection starts when the connection has served. The cluster then has a
- * leader, and the survey's logins do not delay the session's. Requests wait for at most T/8.
+ * A new connection gets a survey of its own when it has served, because the cluster then has a
+ * leader. A survey that is running beside it may finish first. It gets twice the time that the
+ * connection has needed, because a leader change may have lost its requests. Grants wait for at
+ * most T/8.
  */
 static void
 check_new_connection(Connection *conn, ZklTime now)
@@ -383,15 +430,20 @@ check_new_connection(Connection *conn, ZklTime now)
 	if (chooser->unchecked_until == 0)
 	{
 		chooser->unchecked_until = now + conn->timeout / 8;
+		chooser->recheck_at = Min(now + 2 * (now - conn->opened_at) + OVERLAP_MIN, chooser->unchecked_until);
+	}
+	if (chooser->recheck_at != 0 && (!chooser->overlaps || now >= chooser->recheck_at))
+	{
+		chooser->recheck_at = 0;
 		etcd_survey_want(conn, SURVEY_CHECK);
 	}
-	else if (now >= chooser->unchecked_until)
+	if (now >= chooser->unchecked_until)
 		chooser->unchecked_since = 0;
 }
 
-/* Returns true while the connection must send nothing that can lead to a grant. */
+/* Returns true while the member of a new connection may still turn out to have diverged. */
 bool
-etcd_choice_holds_requests(const Connection *conn)
+etcd_choice_is_unchecked(const Connection *conn)
 {
 	/* a full cluster cannot be checked, and its locks must be released */
 	return conn->chooser.unchecked_since != 0 && !conn->status.full;
@@ -401,7 +453,7 @@ etcd_choice_holds_requests(const Connection *conn)
 bool
 etcd_choice_withholds_grants(const Connection *conn)
 {
-	return etcd_choice_holds_requests(conn) || conn->choice->conflict || conn->choice->diverged;
+	return etcd_choice_is_unchecked(conn) || conn->choice->conflict || conn->choice->diverged;
 }
 
 /* Start a survey that is due, and decide as soon as its votes allow it. */
@@ -416,15 +468,7 @@ etcd_choice_advance(Connection *conn, ZklTime now)
 		chooser->unverified_since = 0;
 	check_new_connection(conn, now);
 	if (may_start(conn) && now >= chooser->due)
-	{
-		chooser->survey = etcd_survey_start(conn, now);
-		chooser->survey->is_repeated = chooser->key_recreated;
-		chooser->reason = chooser->wanted;
-		chooser->wanted = SURVEY_NONE;
-		chooser->decided = chooser->compared = chooser->met_stray = false;
-		chooser->earliest = now + RETRY_PERIOD;
-		schedule(chooser, SURVEY_CHECK, now + CHECK_PERIOD);
-	}
+		start_survey(conn, now);
 	if (chooser->survey == NULL)
 		return;
 	complete = etcd_survey_advance(conn, chooser->survey, now);
@@ -456,7 +500,8 @@ etcd_choice_advance(Connection *conn, ZklTime now)
 		chooser->unchecked_since = now;
 		chooser->unchecked_until = 0;
 	}
-	else if (own != NULL && own->checksum != 0 && chooser->survey->started >= chooser->unchecked_since)
+	else if (own != NULL && own->checksum != 0 &&
+			 (chooser->survey->started >= chooser->unchecked_since || (chooser->overlaps && chooser->survey->by_checksum.firm)))
 		chooser->unchecked_since = 0;
 	/* with a long T, a silent member could delay the next survey */
 	if (complete || now >= chooser->survey->started + CHECK_PERIOD)
@@ -472,7 +517,7 @@ etcd_choice_next(const Connection *conn, ZklTime now)
 		may_start(conn) ? chooser->due : INT64_MAX;
 
 	if (chooser->unchecked_since != 0 && conn->served)
-		at = Min(at, chooser->unchecked_until);
+		at = Min(at, chooser->recheck_at == 0 ? chooser->unchecked_until : chooser->overlaps ? chooser->recheck_at : now);
 	return Min(at, verify_until(conn));
 }
 
@@ -490,7 +535,24 @@ etcd_survey_want(Connection *conn, SurveyReason reason)
 	if (chooser->survey != NULL && !chooser->decided)
 		reason = Max(reason, chooser->reason);
 	end_survey(chooser);
+	chooser->backoff = 0;
 	schedule(chooser, reason, 0);
+}
+
+/*
+ * The worker begins to connect. Start the survey for that connection now, so that their round trips
+ * overlap. That is worthwhile only in the first round of attempts for a running session.
+ */
+void
+etcd_survey_connecting(Connection *conn)
+{
+	const Choice *choice = conn->choice;
+
+	if (!etcd_session_state(conn).began || conn->only_address || !choice->confirmed || choice->list != hash_of_list(conn) ||
+		conn->attempts > zkl_hosts_members(conn->target->hosts) || !etcd_login_is_quick(conn))
+		return;
+	etcd_survey_want(conn, SURVEY_CHECK);
+	conn->chooser.starts_early = true;
 }
 
 /* Request a survey for the time after a failover. */
@@ -531,6 +593,7 @@ etcd_survey_identified(Connection *conn, uint64_t cluster, ZklTime now)
 	chooser->unverified_since = 0;
 	chooser->unchecked_since = now;
 	chooser->unchecked_until = 0;
+	chooser->overlaps = in_progress;
 	/* a session from before the first survey must not wait for it */
 	if (choice->cluster == 0 && etcd_session_state(conn).began && !choice->conflict)
 		choice->cluster = etcd_session_state(conn).cluster_id;
@@ -578,7 +641,7 @@ etcd_survey_skip(Connection *conn)
 	Choice	   *choice = conn->choice;
 
 	etcd_survey_want(conn, SURVEY_ANEW);
-	conn->chooser.met_stray = false;
+	conn->chooser.met_stray = conn->chooser.starts_early = false;
 	memset(choice, 0, sizeof(*choice));
 	conn->chooser.unchecked_since = 0;
 	etcd_standing_set(choice, conn->address, OURS);

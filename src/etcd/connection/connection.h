@@ -141,13 +141,21 @@ typedef struct Chooser
 	SurveyReason wanted;		/* of the next one */
 	ZklTime		due;			/* likewise */
 	ZklTime		earliest;		/* for a repetition */
+	ZklTime		backoff;		/* added to the pause before a repetition */
 	bool		met_stray;		/* since the latest one began */
+	bool		starts_early;	/* the next one, beside a new connection */
+	bool		overlaps;		/* this one was querying the member when the
+								 * connection identified it */
+	bool		token_failed;	/* in the previous one, an address with the
+								 * session's token gave no checksum */
 	ZklTime		unverified_since;	/* the connection waits for the tag of its
 									 * address; 0 = it does not */
-	ZklTime		unchecked_since;	/* requests wait for the checksum of its
+	ZklTime		unchecked_since;	/* grants wait for the checksum of its
 									 * address; 0 = they do not */
 	ZklTime		unchecked_until;	/* the limit of that wait; 0 = the
 									 * connection has not served yet */
+	ZklTime		recheck_at;		/* an overlapping survey is then replaced; 0 =
+								 * the connection has its own */
 	bool		key_recreated;	/* as in the previous survey */
 	uint32_t	divergence_logged;	/* hash of that report; 0 = none */
 	ZklCauses	causes;
@@ -172,6 +180,7 @@ typedef struct Auth
 								 * "none is needed" */
 	ZklTime		login_sent;
 	ZklTime		login_answered;
+	ZklTime		login_took;		/* the latest one that was answered */
 	char		user[ZKL_CREDENTIALS_SIZE]; /* of the latest login */
 } Auth;
 
@@ -311,14 +320,16 @@ extern const char *etcd_login_request(const Connection *conn, char line[ZKL_CRED
 extern void etcd_login(Connection *conn, ZklTime now);
 extern bool etcd_login_may_help(Connection *conn, const Request *call, const Answer *answer);
 extern ZklTime etcd_login_until(const Connection *conn);
+extern bool etcd_login_is_quick(const Connection *conn);
 
 /* choice.c */
 extern void etcd_choice_attach(Connection *conn);
 extern void etcd_choice_advance(Connection *conn, ZklTime now);
 extern ZklTime etcd_choice_next(const Connection *conn, ZklTime now);
 extern Verdict etcd_choice_verdict(Connection *conn);
-extern bool etcd_choice_holds_requests(const Connection *conn);
+extern bool etcd_choice_is_unchecked(const Connection *conn);
 extern bool etcd_choice_withholds_grants(const Connection *conn);
+extern void etcd_survey_connecting(Connection *conn);
 extern void etcd_survey_soon(Connection *conn, ZklTime now);
 extern void etcd_survey_want(Connection *conn, SurveyReason reason);
 extern bool etcd_survey_is_pending(const Connection *conn);

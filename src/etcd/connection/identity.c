@@ -12,11 +12,12 @@
  * --force-new-cluster. Member IDs and member lists can be equal too. Only shared data proves that
  * two addresses belong to one cluster.
  *
- * So each address requests the same random lease, with a TTL of its own. In each cluster the
- * first request succeeds. The other addresses then read which TTL was granted. That is the tag:
- * within a survey, two addresses have the same one exactly if they are in the same cluster. The
- * lease needs no permission, and expires by itself. An address has no tag if its cluster has no
- * leader, is full, or refuses the login.
+ * So one address requests a random lease, with a TTL of its own, and the others then read which TTL
+ * was granted. An address that finds no lease requests it too. In each cluster, only the first
+ * request succeeds. The granted TTL is the tag: within a survey, two addresses have the same one
+ * exactly if they are in the same cluster. No request fails in a healthy cluster, which matters
+ * because etcd's alert rules count failed requests. The lease needs no permission, and expires by
+ * itself. An address has no tag if its cluster has no leader, is full, or refuses the login.
  *
  * An address with a tag then creates the "check key" on that lease, unless the key exists. A Txn
  * with a put goes through the log whichever branch it takes, so members with the same data report
@@ -118,6 +119,7 @@ send_grant(Connection *conn, Identity *identity)
 
 	request.id = identity->lease;
 	request.ttl = identity->ttl;
+	identity->tried_grant = true;
 	send_request(conn, identity, IDENTITY_GRANT, LEASE_GRANT, &request.base);
 }
 
@@ -148,6 +150,9 @@ send_write(Connection *conn, Identity *identity)
  * List the keys below .zklock, except the check keys. The folders of jobs and ticks each end a
  * range, so that their records do not displace member keys. A member may limit a Txn to four
  * operations. The write must not carry these reads: before 3.7, that can make members diverge.
+ *
+ * The reads are linearizable, although the member has applied that revision. It then drops a
+ * request whose client has left before it reads any key. Up to 3.5.6, it could crash on one.
  */
 static void
 send_keys(Connection *conn, Identity *identity)
@@ -159,24 +164,16 @@ send_keys(Connection *conn, Identity *identity)
 
 	for (size_t i = 0; i < sizeof(ranges) / sizeof(ranges[0]); i++)
 	{
-		char		key[CHECK_KEY_SIZE];
-		EtcdRange  *range;
+		EtcdRange  *range = etcd_get_own_keys(&conn->arena, txn, conn->target->root, ranges[i][0], ranges[i][1]);
 
-		snprintf(key, sizeof(key), "%s/.zklock%s", conn->target->root, ranges[i][0]);
-		range = etcd_get(&conn->arena, txn, ETCD_THEN, key);
-		snprintf(key, sizeof(key), "%s/.zklock%s", conn->target->root, ranges[i][1]);
-		range->range_end = etcd_bytes(&conn->arena, key);
 		range->revision = identity->revision;
 		range->limit = RANGE_KEYS;
-		range->keys_only = true;
-		/* the member has applied that revision */
-		range->serializable = true;
 	}
 	send_request(conn, identity, IDENTITY_KEYS, TXN_METHOD, &txn->base);
 }
 
-/* Only versions from 3.4.42, 3.5.28 and 3.6.9 on demand a login for leases. The tag need not wait for it. */
-static void
+/* Returns false if there are no credentials, or they were tried before. */
+static bool
 send_login(Connection *conn, Identity *identity)
 {
 	Zklock__Etcd__AuthenticateRequest request = ZKLOCK__ETCD__AUTHENTICATE_REQUEST__INIT;
@@ -184,38 +181,64 @@ send_login(Connection *conn, Identity *identity)
 
 	if (identity->tried_login || conn->target->credentials_file[0] == '\0' ||
 		etcd_login_request(conn, line, &request) != NULL)
-	{
-		etcd_identity_close(identity);
-		return;
-	}
+		return false;
 	identity->tried_login = true;
+	identity->after_login = identity->step;
+	/* Before 3.4.28, etcd refuses a login that carries an expired token. */
+	(void) zkl_etcd_channel_set_token(identity->channel, NULL);
 	send_request(conn, identity, IDENTITY_LOGIN, AUTHENTICATE, &request.base);
 	explicit_bzero(line, sizeof(line));
+	return true;
+}
+
+/*
+ * Give an idle address a token in advance, if the session needs one. Returns true if a login has
+ * begun, after which the address is idle again.
+ *
+ * A slow login is left until etcd demands it. Before 3.4.42, 3.5.28 and 3.6.9, the tag needs none.
+ */
+bool
+etcd_identity_log_in(Connection *conn, Identity *identity)
+{
+	if (conn->auth.token == NULL)
+		return false;
+	if (identity->reuses_token && zkl_etcd_channel_set_token(identity->channel, conn->auth.token))
+		return false;
+	return etcd_login_is_quick(conn) && send_login(conn, identity);
 }
 
 /*
  * Query the tag and the checksum of an address that is idle. "lease" is the same for all addresses
- * of the survey, and "number" differs. The lease outlasts the queries, which take at most T.
+ * of the survey, and "number" differs. Unless "grants" is set, the address first reads the lease.
+ * The lease outlasts the queries, which take about T at most.
  */
 void
-etcd_identity_query_tag(Connection *conn, Identity *identity, int64_t lease, int number)
+etcd_identity_query_tag(Connection *conn, Identity *identity, int64_t lease, int number, bool grants)
 {
 	assert(identity->step == IDENTITY_IDLE);
 	identity->lease = lease;
 	identity->ttl = TTL_MIN + conn->timeout / ZKL_MS(1000) + number;
-	send_grant(conn, identity);
+	if (grants)
+		send_grant(conn, identity);
+	else
+		send_read(conn, identity);
 }
 
 static void
 on_login(Connection *conn, Identity *identity, const ZklEtcdHeard *heard)
 {
-	Zklock__Etcd__AuthenticateResponse *response =
+	Zklock__Etcd__AuthenticateResponse *response = heard->outcome != ZKL_ETCD_DONE ? NULL :
 		zklock__etcd__authenticate_response__unpack(&conn->arena.allocator, heard->len, heard->bytes);
+	bool		has_token = response != NULL && zkl_etcd_channel_set_token(identity->channel, response->token);
 
-	if (response == NULL || !zkl_etcd_channel_set_token(identity->channel, response->token))
+	if (identity->after_login == IDENTITY_IDLE)
+		identity->step = IDENTITY_IDLE;
+	else if (!has_token)
 		etcd_identity_close(identity);
-	else if (identity->tag == 0)
+	else if (identity->after_login == IDENTITY_GRANT)
 		send_grant(conn, identity);
+	else if (identity->after_login == IDENTITY_READ)
+		send_read(conn, identity);
 	else
 		send_write(conn, identity);
 }
@@ -232,6 +255,8 @@ on_read(Connection *conn, Identity *identity, const ZklEtcdHeard *heard)
 		identity->tag = (uint64_t) response->grantedttl;
 		send_write(conn, identity);
 	}
+	else if (!identity->tried_grant)
+		send_grant(conn, identity);
 	else
 		etcd_identity_close(identity);
 }
@@ -291,11 +316,14 @@ on_response(Connection *conn, Identity *identity, const ZklEtcdHeard *heard)
 {
 	bool		done = heard->outcome == ZKL_ETCD_DONE;
 
-	/* without a token, etcd takes the client certificate's name for the user */
-	if (zkl_etcd_wants_token(heard->code, heard->text) || zkl_etcd_is_denied(heard->code, heard->text))
-		send_login(conn, identity);
-	else if (done && identity->step == IDENTITY_LOGIN)
+	if (identity->step == IDENTITY_LOGIN)
 		on_login(conn, identity, heard);
+	/* without a token, etcd takes the client certificate's name for the user */
+	else if (zkl_etcd_wants_token(heard->code, heard->text) || zkl_etcd_is_denied(heard->code, heard->text))
+	{
+		if (!send_login(conn, identity))
+			etcd_identity_close(identity);
+	}
 	else if (done && identity->step == IDENTITY_READ)
 		on_read(conn, identity, heard);
 	else if (done && identity->step == IDENTITY_WRITE)
@@ -321,6 +349,7 @@ on_cluster(Connection *conn, Identity *identity, const ZklEtcdHeard *heard)
 		identity->cluster = etcd_survey_read(conn, heard);
 		if (identity->cluster == 0)
 		{
+			identity->is_learner = zkl_etcd_is_learner(heard->text);
 			etcd_identity_close(identity);
 			return;
 		}

@@ -216,7 +216,10 @@ open_channel(Connection *conn, ZklTime now)
 	if (conn->channel == NULL)
 		lose_member(conn, error, now);
 	else
+	{
 		conn->link = LINK_CONNECTING;
+		etcd_survey_connecting(conn);
+	}
 }
 
 /* All calls that wait for a token, or were not taken, are answered: nobody has seen them. */

@@ -7,8 +7,8 @@
  * alone. A survey queries every address of every member in parallel, in three rounds (identity.c):
  *
  * 1. All addresses report their cluster ID, within T/4.
- * 2. If an ID wins, its addresses report their tags, within another T/4 and the time for a
- *	  login.
+ * 2. If an ID wins, its addresses report their tags. One address gets T/8 to grant the lease,
+ *	  and all get another T/4 and the time for a login.
  * 3. Each address with a tag reports its checksum, within another T/4. Only those with the
  *	  winning tag are counted.
  *
@@ -24,6 +24,8 @@
 
 #include <stdio.h>
 #include <string.h>
+
+#include "etcd/connection/standing.h"
 
 /* Of one host name, at most so many addresses are queried. */
 #define ADDRESSES_MAX	16
@@ -57,6 +59,16 @@ etcd_survey_start(Connection *conn, ZklTime now)
 		survey->resolving[i] = true;
 	etcd_look_up_members(conn, now);
 	return survey;
+}
+
+/* Returns the state of the address of the connection for calls, or NULL. The survey may be NULL. */
+const Identity *
+etcd_survey_own(const Connection *conn, const Survey *survey)
+{
+	for (int k = 0; survey != NULL && k < survey->n; k++)
+		if (strcmp(survey->identities[k].address, conn->address) == 0)
+			return &survey->identities[k];
+	return NULL;
 }
 
 /* Close the connections, and free the survey. It may be NULL. */
@@ -100,6 +112,7 @@ connect_if_resolved(Connection *conn, Survey *survey, int i, ZklTime now)
 			continue;
 		survey->n++;
 		identity->member = i;
+		identity->reuses_token = survey->reuses_token && etcd_standing_of(conn->choice, identity->address) == OURS;
 		etcd_identity_start(conn, identity);
 	}
 }
@@ -154,15 +167,57 @@ vote_of_member(const Survey *survey, int i, Ballot ballot)
 	return zkl_etcd_majority(votes, n);
 }
 
+/* Returns the first member that has responded only as a learner, or -1. */
+static int
+find_learner(const Survey *survey)
+{
+	for (int k = 0; k < survey->n; k++)
+	{
+		const Identity *identity = &survey->identities[k];
+
+		if (identity->is_learner && vote_of_member(survey, identity->member, BY_CLUSTER_ID).kind == ZKL_ETCD_VOTE_SILENT)
+			return identity->member;
+	}
+	return -1;
+}
+
+/*
+ * One learner does not count as listed, so that it does not raise the majority. A majority of the
+ * list without one member still shares a member with every majority of the whole list.
+ */
 static ZklEtcdVote
 count_votes(const Survey *survey, Ballot ballot)
 {
 	ZklEtcdVote votes[ZKL_ETCD_MEMBERS_MAX] = {0};
+	int			learner = find_learner(survey);
+	int			n = 0;
 
 	for (int i = 0; i < survey->nmembers; i++)
+	{
+		if (i == learner)
+			continue;
 		if (!survey->resolving[i])
-			votes[i] = vote_of_member(survey, i, ballot);
-	return zkl_etcd_majority(votes, survey->nmembers);
+			votes[n] = vote_of_member(survey, i, ballot);
+		n++;
+	}
+	return zkl_etcd_majority(votes, n);
+}
+
+/*
+ * Returns the address that grants the lease, or NULL if none is left. That of the connection for
+ * calls comes first, because another one may be cut off from its cluster.
+ */
+static const Identity *
+find_grantor(const Connection *conn, const Survey *survey)
+{
+	const Identity *own = etcd_survey_own(conn, survey);
+
+	if (own != NULL && own->step != IDENTITY_DONE)
+		return own;
+	for (int k = 0; k < survey->n; k++)
+		if (survey->identities[k].cluster == survey->by_id.cluster && survey->identities[k].step != IDENTITY_DONE)
+			return &survey->identities[k];
+	return NULL;
 }
 
 /* The first round has a result. Query the tags of the addresses that have reported the winning ID. */
@@ -170,27 +225,37 @@ static void
 query_tags(Connection *conn, Survey *survey, ZklTime now)
 {
 	int			candidates = 0;
+	bool		granted = false;
 
-	if (survey->tags_until == 0)
-		survey->tags_until = now + conn->stall;
+	if (survey->grant_until == 0)
+		survey->grant_until = now + conn->stall / 2;
 	for (int k = 0; k < survey->n; k++)
-		candidates += survey->identities[k].cluster == survey->by_id.cluster;
+	{
+		Identity   *identity = &survey->identities[k];
+
+		candidates += identity->cluster == survey->by_id.cluster;
+		granted |= identity->tag != 0;
+		if (identity->step == IDENTITY_IDLE && identity->cluster != survey->by_id.cluster)
+			etcd_identity_close(identity);
+	}
 	for (int k = 0; k < survey->n; k++)
 	{
 		Identity   *identity = &survey->identities[k];
 
 		if (identity->step != IDENTITY_IDLE)
 			continue;
-		if (identity->cluster != survey->by_id.cluster)
-			etcd_identity_close(identity);
-		else if (candidates > 1)
-			etcd_identity_query_tag(conn, identity, survey->lease, k);
-		else
+		if (candidates == 1)
 		{
 			/* one address decides only when all others are silent */
-			identity->tag = identity->checksum = 1;
+			identity->tag = identity->checksum = ONLY_ADDRESS;
 			etcd_identity_close(identity);
 		}
+		else if (etcd_identity_log_in(conn, identity))
+			continue;
+		else if (granted || now >= survey->grant_until)
+			etcd_identity_query_tag(conn, identity, survey->lease, k, false);
+		else if (identity == find_grantor(conn, survey))
+			etcd_identity_query_tag(conn, identity, survey->lease, k, true);
 	}
 }
 
@@ -250,7 +315,7 @@ time_limit(const Connection *conn, const Survey *survey, const Identity *identit
 		return INT64_MAX;
 	if (identity->step == IDENTITY_CLUSTER)
 		return survey->clusters_until;
-	return survey->tags_until + (identity->tag != 0 ? conn->stall : 0) + (identity->tried_login ? conn->timeout / 2 : 0);
+	return survey->grant_until + (identity->tag != 0 ? 2 : 1) * conn->stall + (identity->tried_login ? conn->timeout / 2 : 0);
 }
 
 /* Do what is due, and set the result as soon as the votes allow it. Returns true when all are in. */
@@ -289,6 +354,9 @@ etcd_survey_next(const Connection *conn, const Survey *survey, ZklTime now)
 {
 	ZklTime		at = INT64_MAX;
 
+	for (int k = 0; k < survey->n && survey->grant_until != 0; k++)
+		if (survey->identities[k].step == IDENTITY_IDLE)
+			at = survey->grant_until;
 	for (int i = 0; i < survey->nmembers; i++)
 		if (survey->resolving[i])
 			return now + RESOLVE_PERIOD;

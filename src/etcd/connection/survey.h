@@ -13,6 +13,9 @@
 #include "etcd/connection/identity.h"
 #include "etcd/connection/majority.h"
 
+/* The tag and the checksum of an address that has no other to be compared with. */
+#define ONLY_ADDRESS	1
+
 struct Survey
 {
 	ZklEtcdVote by_id;			/* the result of the first round */
@@ -26,7 +29,9 @@ struct Survey
 
 	ZklTime		started;
 	ZklTime		clusters_until;
-	ZklTime		tags_until;		/* 0 = the second round has not begun */
+	ZklTime		grant_until;	/* the other addresses wait so long for the
+								 * lease; 0 = the second round has not begun */
+	bool		reuses_token;	/* see Identity */
 	int64_t		lease;			/* see identity.c */
 	int			nmembers;
 	bool		resolving[ZKL_ETCD_MEMBERS_MAX];
@@ -45,6 +50,7 @@ etcd_survey_is_void(const Survey *survey)
 	return survey->key_recreated && !survey->is_repeated;
 }
 
+extern const Identity *etcd_survey_own(const Connection *conn, const Survey *survey);
 extern Survey *etcd_survey_start(Connection *conn, ZklTime now);
 extern void etcd_survey_receive(Connection *conn, Survey *survey);
 extern bool etcd_survey_advance(Connection *conn, Survey *survey, ZklTime now);

@@ -10,6 +10,7 @@
 #include "etcd/grpc/build.h"
 
 #include <assert.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -226,6 +227,21 @@ etcd_get_all(EtcdArena *arena, EtcdTxn *txn, EtcdBranch branch, const char *pref
 	EtcdRange  *range = etcd_get(arena, txn, branch, prefix);
 
 	range->range_end = etcd_bytes_behind(arena, prefix);
+	return range;
+}
+
+EtcdRange *
+etcd_get_own_keys(EtcdArena *arena, EtcdTxn *txn, const char *root, const char *first, const char *end)
+{
+	size_t		size = strlen(root) + sizeof("/.zklock") + strlen(first) + strlen(end);
+	char	   *key = etcd_arena_alloc(arena, size);
+	EtcdRange  *range;
+
+	snprintf(key, size, "%s/.zklock%s", root, first);
+	range = etcd_get(arena, txn, ETCD_THEN, key);
+	snprintf(key, size, "%s/.zklock%s", root, end);
+	range->range_end = etcd_bytes(arena, key);
+	range->keys_only = true;
 	return range;
 }
 

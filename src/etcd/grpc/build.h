@@ -81,6 +81,9 @@ extern EtcdRange *etcd_get(EtcdArena *arena, EtcdTxn *txn, EtcdBranch branch, co
 extern EtcdRange *etcd_get_all(EtcdArena *arena, EtcdTxn *txn, EtcdBranch branch,
 							   const char *prefix);
 
+/* Add a read of the keys, without their values, from <root>/.zklock<first> up to <root>/.zklock<end>. */
+extern EtcdRange *etcd_get_own_keys(EtcdArena *arena, EtcdTxn *txn, const char *root, const char *first, const char *end);
+
 /* A key as bytes; and what comes behind all keys that begin with it. */
 extern ProtobufCBinaryData etcd_bytes(EtcdArena *arena, const char *text);
 extern ProtobufCBinaryData etcd_bytes_behind(EtcdArena *arena, const char *prefix);

@@ -63,11 +63,17 @@ zkl_etcd_is_final(int code, const char *text)
 }
 
 bool
+zkl_etcd_is_learner(const char *text)
+{
+	return strstr(text, "not supported for learner") != NULL;
+}
+
+bool
 zkl_etcd_wrong_member(int code, const char *text)
 {
 	/* a learner says UNAVAILABLE up to 3.5, and PRECONDITION from 3.6 on */
 	if (code == ZKL_ETCD_CODE_UNAVAILABLE || code == ZKL_ETCD_CODE_PRECONDITION)
-		return strstr(text, "not supported for learner") != NULL || strstr(text, "not capable") != NULL;
+		return zkl_etcd_is_learner(text) || strstr(text, "not capable") != NULL;
 	return false;
 }
 

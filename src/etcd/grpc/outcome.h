@@ -81,6 +81,7 @@ extern bool zkl_etcd_too_long(ZklEtcdOutcome outcome, int code);
  * cluster's version yet.
  */
 extern bool zkl_etcd_wrong_member(int code, const char *text);
+extern bool zkl_etcd_is_learner(const char *text);
 
 /* Another token is wanted: ours is not known, too old, or there is none. */
 extern bool zkl_etcd_wants_token(int code, const char *text);

@@ -1,8 +1,9 @@
-# The check for diverged members costs a healthy cluster no lock, and is repeated by itself.
+# The check for diverged members costs a healthy cluster no lock and no failed request, and is repeated by itself.
 
 use strict;
 use warnings;
 
+use HTTP::Tiny;
 use Test::More;
 use PostgreSQL::Test::Utils;
 use ZkTest;
@@ -61,6 +62,24 @@ sub survives_check
 	return;
 }
 
+# Returns the numbers of logins, and of requests that etcd's alert rules count as failed.
+sub logins_and_failures
+{
+	my $metrics = join '', map { HTTP::Tiny->new->get($etcd->url($_) . '/metrics')->{content} } $etcd->all;
+	my @totals = (0, 0);
+	while ($metrics =~ /^grpc_server_handled_total\{grpc_code="(\w+)",grpc_method="(\w+)".* (\S+)$/mg)
+	{
+		my ($code, $method, $count) = ($1, $2, $3);
+		$totals[0] += $count if $method eq 'Authenticate';
+		$totals[1] += $count if $code !~ /^(?:OK|Canceled)$/;
+	}
+	return @totals;
+}
+
+my (undef, $failures) = logins_and_failures();
+survives_check('healthy');
+is((logins_and_failures())[1], $failures, 'healthy: no request fails');
+
 # Other writes separate the answer of the slow member from those of its peers.
 $etcd->proxy(3, 'delay', 150);
 ok(next_check(sub { $node->reload }), 'slow: a check runs');
@@ -109,8 +128,10 @@ wait_for_lease($node);
 
 # Once no check has run for longer than a repetition takes, only the period starts one.
 poll_until(sub { !next_check(sub { }, 7) }) // die 'the checks do not stop';
+my @before = logins_and_failures();
 ok(next_check(sub { }, 53), 'an idle server repeats the check within a minute');
 is_unharmed('idle');
+is_deeply([ logins_and_failures() ], \@before, 'idle: the check needs no login, and no request fails');
 is(sql($node, 'SELECT trouble FROM zk_session'), '', 'there is no trouble');
 is(sql($node, 'SELECT string_agg(name, $$,$$) FROM zk_cluster_locks()'), 'held', 'a check key is not listed as a lock');
 
