@@ -215,12 +215,29 @@ query(const ZklQuestion *question, int first, ZklTime *until, int timeout)
 	return NULL;
 }
 
+/*
+ * Return the time limit for a query, in ms. The worker can need a large part of the session timeout
+ * to leave a silent node or to log in, and locks are kept meanwhile. The holder of a job's lock waits
+ * as long for the job's records. Otherwise a finished tick would stay open, or a tick would be
+ * claimed and not run.
+ */
+static int
+limit_for(const ZklQuestion *question, int timeout)
+{
+	if ((question->kind != ZKL_QUESTION_READ_NOTE && question->kind != ZKL_QUESTION_WRITE_NOTE) ||
+		zkl_holds_find(question->name) == NULL || zkl_now() >= zkl_word_deadline(pg_atomic_read_u64(&zkl_shared->lease)))
+		return timeout;
+	return Max(timeout, (int) (pg_atomic_read_u64(&zkl_shared->health.timeout) / 1000));
+}
+
 ZklDesk *
 zkl_inquire(const ZklQuestion *question, bool looks, int timeout)
 {
-	ZklTime		until = zkl_now() + ZKL_MS(timeout);
+	ZklTime		until;
 	ZklDesk    *answer;
 
+	timeout = limit_for(question, timeout);
+	until = zkl_now() + ZKL_MS(timeout);
 	zkl_require_valid_config();
 	answer = query(question, looks ? ZKL_DESKS_OPERATORS : 0, &until, timeout);
 	if (answer == NULL && zkl_now() >= until)

@@ -14,6 +14,7 @@
 
 /*
  * Ask, and wait for the answer at most "timeout" ms; ZK003 after that. Interruptible.
+ * The holder of a job's lock waits for the job's records for up to the session timeout.
  * Time spent waiting behind other backends that get their answers does not count.
  * One that only looks leaves a desk to operators. The answer is a palloc'd copy of the
  * desk.
