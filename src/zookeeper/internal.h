@@ -287,6 +287,7 @@ struct ZklCoordinator
 	ZklTime		granted_timeout;	/* by the latest handshake */
 	ZklTime		last_sent;		/* stamp of the latest heartbeat or handshake */
 	ZklTime		next_heartbeat;
+	ZklTime		catch_up_until; /* see catch_up_after_pause() */
 	ZklTime		refused_since;	/* so long none was permitted; 0 = they are */
 	bool		mark_wanted;	/* a heartbeat at once */
 	ZklTime		held_back_sent; /* of an acknowledgement that waits for

@@ -561,6 +561,7 @@ on_connected(Zk *zk, ZklTime now)
 		resume_session(zk, timeout);
 	zk->granted_timeout = timeout;
 	zk->last_sent = zk->handshake_bound;
+	zk->catch_up_until = 0;
 	zk_contenders_connected(zk);
 
 	/*
@@ -719,10 +720,15 @@ watch_for_black_hole(Zk *zk, ZklTime now)
 {
 	bool		connected = zk->link == LINK_CONNECTED;
 	ZklTime		limit = zkl_lease_stall(zk_patience(zk));
-	ZklTime		since = connected ? zk->silent_since : zk->disconnected_at;
+	ZklTime		period = zkl_lease_period(zk_patience(zk), zk->lease.tick);
+	ZklTime		since;
 
 	if (zk->link == LINK_NONE || (connected && zk->in_flight == 0))
 		return;
+	/* If the process has paused, the library may not have read the reply yet. */
+	if (connected && now - zk->next_heartbeat > period)
+		zk->silent_since = Max(zk->silent_since, now - limit + period);
+	since = connected ? zk->silent_since : zk->disconnected_at;
 	if (now - since < limit || now - zk->last_kick < limit)
 		return;
 	zk->last_kick = now;
@@ -735,22 +741,25 @@ watch_for_black_hole(Zk *zk, ZklTime now)
 }
 
 /*
- * Cut the connection after a pause of the worker that has used most of the lease. On a new
- * connection, the first answered heartbeat proves a full lease. On this one, the lease
- * would run low a second time, until a whole chain of heartbeats follows the pause.
+ * After a pause of the worker, the lease stays short until a whole chain of heartbeats follows the
+ * pause. More frequent heartbeats complete that chain sooner.
+ *
+ * On a new connection, the first answered heartbeat would prove a full lease. But the library
+ * chooses the next node, which may be silent. So the connection is cut only if the lease has lapsed,
+ * because it could otherwise lapse a second time.
  */
 static void
-reconnect_after_pause(Zk *zk, ZklTime now)
+catch_up_after_pause(Zk *zk, ZklTime now)
 {
-	ZklTime		gap = now - zk->last_sent;
 	ZklTime		stall = zkl_lease_stall(zk_patience(zk));
 
-	if (gap <= Max(stall, zkl_lease_usual_length(&zk->lease) * 2 / 3) || now - zk->last_kick < stall)
+	if (now - zk->last_sent > Max(stall, zkl_lease_usual_length(&zk->lease) * 2 / 3))
+		zk->catch_up_until = now + zk->lease.timeout - zkl_lease_usual_length(&zk->lease);
+	if (now >= zk->catch_up_until || now < zk->lease.deadline || now - zk->last_kick < stall)
 		return;
 	zk->last_kick = now;
 	look_at_sockets(zk, now);
-	zk_log(zk, NULL, "zklock: no heartbeat was sent for %ld ms, connecting again for a full lease",
-		   (long) (gap / 1000));
+	zk_log(zk, NULL, "zklock: the lease has lapsed after a pause of the worker, connecting again for a full lease");
 	zk->kicked = true;
 	zkl_client_kick(zk->client);
 }
@@ -812,12 +821,12 @@ zk_heartbeat_if_due(Zk *zk, ZklTime now)
 	if (zk->link != LINK_CONNECTED || (now < zk->next_heartbeat && !zk->mark_wanted))
 		return;
 	zk->mark_wanted = false;
-	reconnect_after_pause(zk, now);
+	catch_up_after_pause(zk, now);
 	if (zk->member_known ?
 		send_heartbeat(zk, now) :
 		send_member(zk, now))
 		zk->last_sent = now;
-	zk->next_heartbeat = now + zkl_lease_period(zk->lease.timeout, zk->lease.tick);
+	zk->next_heartbeat = now + zkl_lease_period(zk->lease.timeout, zk->lease.tick) / (now < zk->catch_up_until ? 4 : 1);
 }
 
 /*

@@ -942,16 +942,39 @@ test_throttled_for_long(void)
 	end();
 }
 
-/* Nothing was sent for "gap"; all is well since. */
+/* The worker has sent nothing for "gap". The next heartbeat must follow after "period". */
 static void
-check_gap(ZklTime gap, int kicks, const char *text)
+check_gap(ZklTime gap, int kicks, ZklTime period, const char *text)
 {
+	ZklTime		now = zkl_now();
+
 	begin();
-	zk->last_sent -= gap;
-	zk->next_heartbeat = zk->last_sent;
+	zk->next_heartbeat = zk->last_sent = now - gap;
+	zk->lease.deadline = zk->last_sent + zkl_lease_usual_length(&zk->lease);
 	zk->last_kick = 0;
-	zk_heartbeat_if_due(zk, zk->last_sent + gap);
-	CHECK(kicked == kicks, "a_lease_too_short_after_a_gap: %s", text);
+	zk_heartbeat_if_due(zk, now);
+	CHECK(kicked == kicks && zk->next_heartbeat == now + period, "a_lease_too_short_after_a_gap: %s", text);
+	end();
+}
+
+/* A heartbeat has had no reply for T/2. The worker has paused for that time, or has not. */
+static void
+check_silence(bool paused, int kicks, const char *text)
+{
+	ZklTime		now;
+
+	begin();
+	zk->next_heartbeat = 0;
+	(void) zkl_zookeeper.run(zk);
+	now = zkl_now();
+	zk->silent_since = now - T / 2;
+	zk->next_heartbeat = paused ? zk->silent_since : now;
+	zk->last_kick = 0;
+	zk_connection_advance(zk, now);
+	CHECK(kicked == kicks, "silence: %s", text);
+	zk->next_heartbeat = now + T / 32;
+	zk_connection_advance(zk, now + T / 32);
+	CHECK(kicked == 1, "silence: a period later, the connection has been cut once");
 	end();
 }
 
@@ -1227,8 +1250,11 @@ main(void)
 	test_end_is_told_first();
 	test_refused_heartbeat();
 	test_throttled_for_long();
-	check_gap(ZKL_MS(3000), 0, "one that leaves most of it is waited out");
-	check_gap(ZKL_MS(4500), 1, "one that leaves less than half is closed by a handshake");
+	check_gap(ZKL_MS(3000), 0, T / 32, "one that leaves most of it is waited out");
+	check_gap(ZKL_MS(4500), 0, T / 128, "one that leaves less than a third brings more heartbeats");
+	check_gap(ZKL_MS(6000), 1, T / 128, "one that leaves nothing is closed by a handshake");
+	check_silence(false, 1, "the worker leaves a silent node");
+	check_silence(true, 0, "after a pause, it lets the library read the reply first");
 	check_holder_answered(ZKL_RC_OK, "nobody is in the queue");
 	check_holder_answered(ZKL_RC_NONODE, "there is no queue");
 	check_holder_answered(ZKL_RC_NOAUTH, "the queue may not be read");
