@@ -17,7 +17,7 @@
  *	BUSY		worker		the worker: a try found the lock taken
  *	FAILED		worker		the worker: refused, see refusal
  *
- * The owner lets an entry go by setting LET_GO in "flags", at any time from
+ * The owner frees an entry itself in FILLING. It lets one go by setting LET_GO in "flags", at any time from
  * WANTED on, and forgets it; the worker has the coordinator remove the contender,
  * for as long as that takes, and then sets FREE. An entry thus outlives its owner
  * when it must, and the worker too: what a new worker needs to go on (saved, token)
@@ -88,6 +88,9 @@ typedef enum ZklPhase
  * the worker can learn of the deletion first. The loss therefore counts as an end of the session.
  */
 #define ZKL_FLAG_LAPSED		0x4000	/* worker, together with LOST */
+
+/* The request is complete, but waits for its role's allowance of new names. zk_locks shows it. */
+#define ZKL_FLAG_THROTTLED	0x8000	/* owner, only in FILLING */
 
 /* How a lock is lost, or why one cannot be relied on. */
 typedef enum ZklLoss

@@ -41,6 +41,7 @@ zkl_quota_init(ZklAllowance *allowances, ZklJobCount *jobs, pg_atomic_uint64 *ow
 	{
 		pg_atomic_init_u32(&allowances[i].role, InvalidOid);
 		pg_atomic_init_u64(&allowances[i].whole_at, 0);
+		pg_atomic_init_u64(&allowances[i].share_at, 0);
 		pg_atomic_init_u32(&jobs[i].role, InvalidOid);
 		pg_atomic_init_u32(&jobs[i].names, 0);
 	}
@@ -93,6 +94,7 @@ zkl_quota_charge(Oid role, ZklTime now)
 	if (pg_atomic_read_u32(&allowance->role) != role)
 	{
 		pg_atomic_write_u64(&allowance->whole_at, 0);
+		pg_atomic_write_u64(&allowance->share_at, 0);
 		pg_write_barrier();
 		pg_atomic_write_u32(&allowance->role, role);
 	}
@@ -107,22 +109,28 @@ has_allowance(Oid role)
 		!superuser_arg(role);
 }
 
+/* Returns NULL if the role has created no directory lately. */
+static ZklAllowance *
+find_allowance(Oid role)
+{
+	for (int i = 0; i < ZKL_ALLOWANCES; i++)
+	{
+		if (pg_atomic_read_u32(&zkl_shared->allowances[i].role) != role)
+			continue;
+		pg_read_barrier();
+		return &zkl_shared->allowances[i];
+	}
+	return NULL;
+}
+
 /* How long it takes until the role's allowance is whole again. */
 static ZklTime
 debt_of(Oid role)
 {
-	for (int i = 0; i < ZKL_ALLOWANCES; i++)
-	{
-		ZklAllowance *allowance = &zkl_shared->allowances[i];
-		ZklTime		debt;
+	ZklAllowance *allowance = find_allowance(role);
+	ZklTime		debt = allowance != NULL ? (ZklTime) pg_atomic_read_u64(&allowance->whole_at) - zkl_now() : 0;
 
-		if (pg_atomic_read_u32(&allowance->role) != role)
-			continue;
-		pg_read_barrier();
-		debt = (ZklTime) pg_atomic_read_u64(&allowance->whole_at) - zkl_now();
-		return Max(debt, 0);
-	}
-	return 0;
+	return Max(debt, 0);
 }
 
 /* The debt up to which a request may be sent. */
@@ -183,6 +191,23 @@ zkl_quota_delay(const char *name, bool use_reserve)
 	excess = zkl_quota_directories(name) * cost_of_directory() - ZKL_MS(1000) * ZKL_ALLOWANCE_RESERVE / 2;
 	excess = debt + pending_debt_of(role) + Max(excess, 0) - debt_limit(false);
 	return Min(Max(excess, 0), debt);
+}
+
+bool
+zkl_quota_take_share(const char *name)
+{
+	ZklAllowance *allowance = find_allowance(GetSessionUserId());
+	ZklTime		now = zkl_now();
+	ZklTime		cost;
+	uint64		at;
+
+	if (allowance == NULL || zkl_new_directories_per_second == 0)
+		return true;
+	cost = zkl_quota_directories(name) * cost_of_directory();
+	at = pg_atomic_read_u64(&allowance->share_at);
+	/* A name that could take over half of the reserve has no share. */
+	return cost <= ZKL_MS(1000) * ZKL_ALLOWANCE_RESERVE / 2 && now >= (ZklTime) at &&
+		pg_atomic_compare_exchange_u64(&allowance->share_at, &at, (uint64) (now + 4 * cost));
 }
 
 int

@@ -29,12 +29,13 @@
 /*
  * What a role may still make: its allowance is whole again at "whole_at", which moves on
  * with each directory. No request is sent while it is further away than the burst, so only what
- * was under way by then moves it further. Written by the worker only.
+ * was under way by then moves it further. Only the worker writes "role" and "whole_at".
  */
 typedef struct ZklAllowance
 {
 	pg_atomic_uint32 role;
 	pg_atomic_uint64 whole_at;	/* ZklTime */
+	pg_atomic_uint64 share_at;	/* ZklTime; see zkl_quota_take_share() */
 } ZklAllowance;
 
 #define ZKL_ALLOWANCES		256
@@ -99,6 +100,12 @@ extern int	zkl_quota_directories(const char *name);
  * after which to ask again. Only the coordinator knows whether a name is new, so all count as new.
  */
 extern ZklTime zkl_quota_delay(const char *name, bool use_reserve);
+
+/*
+ * Returns true if a request that has waited may be sent now, although the allowance does not permit
+ * it. Such requests share a quarter of the role's rate, so that its tries cannot starve them.
+ */
+extern bool zkl_quota_take_share(const char *name);
 
 /* Returns how many directories the role can create now without using its reserve, or INT_MAX. */
 extern int	zkl_quota_spare_directories(void);

@@ -274,6 +274,12 @@ zkl_entry_submit(int entryno)
 void
 zkl_entry_let_go(int entryno)
 {
+	if (pg_atomic_read_u32(&zkl_shared->entries[entryno].phase) == ZKL_PHASE_FILLING)
+	{
+		pg_atomic_write_u32(&zkl_shared->entries[entryno].flags, 0);
+		zkl_entry_free(entryno);
+		return;
+	}
 	Assert(pg_atomic_read_u32(&zkl_shared->entries[entryno].phase) >= ZKL_PHASE_WANTED);
 	pg_atomic_fetch_or_u32(&zkl_shared->entries[entryno].flags, ZKL_FLAG_LET_GO);
 	zkl_ring_doorbell(entryno);

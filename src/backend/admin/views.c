@@ -46,7 +46,7 @@ state_of(const ZklEntry *entry, ZklPhase phase, uint32 flags, uint64 word, ZklTi
 {
 	if (flags & ZKL_FLAG_LET_GO)
 		return "releasing";
-	if (phase == ZKL_PHASE_WANTED)
+	if (phase != ZKL_PHASE_HELD)
 		return "waiting";
 	if (flags & ZKL_FLAG_LOST)
 		return "lost";
@@ -87,7 +87,7 @@ zkl_locks_view(PG_FUNCTION_ARGS)
 		ZklTime		now = zkl_now();
 		const char *state;
 
-		if (phase != ZKL_PHASE_WANTED && phase != ZKL_PHASE_HELD)
+		if (phase != ZKL_PHASE_WANTED && phase != ZKL_PHASE_HELD && (flags & ZKL_FLAG_THROTTLED) == 0)
 			continue;
 		pg_read_barrier();
 		memcpy(copy, entry, sizeof(*copy));

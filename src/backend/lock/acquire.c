@@ -45,7 +45,13 @@
 /* The transaction that was warned about its snapshot. */
 static LocalTransactionId warned_lxid = InvalidLocalTransactionId;
 
-/* When the current call last waited for the role's allowance of new names, or 0. */
+/* A call that has waited this long for the role's allowance of new names uses zkl_quota_take_share(). */
+#define SHARE_AFTER			ZKL_MS(1000)
+
+#define THROTTLED_DETAIL	"The role has used up its allowance of new lock names (zklock.new_directories_per_second)."
+
+/* When the current call first and last waited for that allowance, or 0. */
+static ZklTime throttled_since = 0;
 static ZklTime throttled_at = 0;
 
 /*
@@ -365,8 +371,9 @@ take_entry(void)
 	return entryno;
 }
 
-ZklEntry *
-zkl_wait_submit(Wait *wait, bool speculative)
+/* Take an entry for the request and fill it in. It is pending, but the worker does not see it yet. */
+static ZklEntry *
+fill_entry(Wait *wait, bool speculative)
 {
 	ZklEntry   *entry;
 	char		database[64];
@@ -418,13 +425,16 @@ zkl_wait_submit(Wait *wait, bool speculative)
 	wait->speculative = speculative;
 	wait->asked = false;
 	wait->logged = WAIT_NOT_LOGGED;
-	if (speculative)
-	{
-		pg_atomic_write_u32(&entry->flags, ZKL_FLAG_SPECULATIVE);
-		zkl_entry_stage(wait->entryno);
-	}
-	else
-		zkl_entry_submit(wait->entryno);
+	return entry;
+}
+
+ZklEntry *
+zkl_wait_speculate(Wait *wait)
+{
+	ZklEntry   *entry = fill_entry(wait, true);
+
+	pg_atomic_write_u32(&entry->flags, ZKL_FLAG_SPECULATIVE);
+	zkl_entry_stage(wait->entryno);
 	return entry;
 }
 
@@ -671,6 +681,27 @@ can_deadlock(const Wait *wait)
 		wait->downgrade == NULL;
 }
 
+/* Report a wait for the allowance as other waits are reported. "*logged" is set once the log has it. */
+static void
+report_throttling(Wait *wait, ZklTime now, bool *logged)
+{
+	if (log_lock_waits && !*logged && now >= wait->start + ZKL_MS(DeadlockTimeout))
+	{
+		*logged = true;
+		ereport(LOG,
+				(errmsg("zklock: process %d still waiting for %s after %ld ms", MyProcPid,
+						zkl_lock_label(wait->name), (long) ((now - wait->start) / 1000)),
+				 errdetail(THROTTLED_DETAIL)));
+	}
+	if (!wait->told_throttling && now >= wait->start + ZKL_MS(TROUBLE_AFTER_MS) && zkl_client_can_hear(0))
+	{
+		wait->told_throttling = true;
+		ereport(NOTICE,
+				(errmsg("the request for %s is delayed", zkl_lock_label(wait->name)),
+				 errdetail(THROTTLED_DETAIL)));
+	}
+}
+
 /*
  * Wait until the role's allowance of new names permits the request, or raise 53400 at the deadline.
  * Returns false if an earlier grant of the call is lost meanwhile. Time alone restores the
@@ -680,22 +711,30 @@ can_deadlock(const Wait *wait)
  * its turn. Both may therefore use the reserve.
  */
 static bool
-wait_for_allowance(Wait *wait)
+wait_for_allowance(Wait *wait, ZklEntry *entry, bool *logged)
 {
 	bool		use_reserve = wait->downgrade != NULL || wait->permits > 0;
 	ZklTime		delay;
 
 	while ((delay = zkl_quota_delay(wait->name, use_reserve)) > 0)
 	{
-		ZklTime		left = wait->deadline == 0 ? delay : wait->deadline - zkl_now();
+		ZklTime		now = zkl_now();
+		ZklTime		left = wait->deadline == 0 ? delay : wait->deadline - now;
 
 		if (left <= 0)
 			zkl_quota_raise_new_names(true);
+		if (throttled_since == 0)
+			throttled_since = now;
+		if (now - throttled_since >= SHARE_AFTER && zkl_quota_take_share(wait->name))
+			break;
+		pg_atomic_fetch_or_u32(&entry->flags, ZKL_FLAG_THROTTLED);
+		report_throttling(wait, now, logged);
 		zkl_wait_pause(wait, Min(delay, left));
 		throttled_at = zkl_now();
 		if (zkl_pending_is_lost())
 			return false;
 	}
+	pg_atomic_write_u32(&entry->flags, 0);
 	return true;
 }
 
@@ -703,18 +742,19 @@ wait_for_allowance(Wait *wait)
 static WaitStep
 wait_for_grant(Wait *wait)
 {
-	ZklEntry   *entry;
+	ZklEntry   *entry = fill_entry(wait, false);
+	bool		logged = false;
 	WaitStep	step;
 
-	if (!is_nowait(wait) && !wait_for_allowance(wait))
+	if (!is_nowait(wait) && !wait_for_allowance(wait, entry, &logged))
 		return WAIT_AGAIN;
-	entry = zkl_wait_submit(wait, false);
+	zkl_entry_submit(wait->entryno);
 	if (can_deadlock(wait))
 		zkl_deadlock_begin((int) (entry - zkl_shared->entries));
 	while ((step = zkl_wait_check(wait, entry)) == WAIT_ON)
 		zkl_wait_sleep(wait, entry);
 	zkl_deadlock_end();
-	if (step == WAIT_GRANTED && wait->logged == WAIT_LOGGED)
+	if (step == WAIT_GRANTED && (logged || wait->logged == WAIT_LOGGED))
 		ereport(LOG,
 				(errmsg("zklock: process %d acquired %s after %ld ms", MyProcPid,
 						zkl_lock_label(wait->name),
@@ -897,7 +937,7 @@ request_all(Wait *waits, int n)
 {
 	volatile WaitStep step;
 
-	throttled_at = 0;
+	throttled_since = throttled_at = 0;
 	PG_TRY();
 	{
 		do

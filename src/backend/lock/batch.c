@@ -173,7 +173,7 @@ try_batch(Wait *waits, int n, int *kept)
 			continue;
 		Assert(batch.n < BATCH_MAX);
 		waits[i].start = zkl_now();
-		batch.serials[batch.n] = zkl_wait_submit(&waits[i], true)->serial;
+		batch.serials[batch.n] = zkl_wait_speculate(&waits[i])->serial;
 		batch.entrynos[batch.n++] = waits[i].entryno;
 	}
 	zkl_ring_doorbells(batch.entrynos, batch.n);

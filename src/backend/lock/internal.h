@@ -52,6 +52,7 @@ typedef struct Wait
 								 * message */
 	WaitLog		logged;
 	bool		told_trouble;	/* the client has the notice about an outage */
+	bool		told_throttling;	/* and that about the allowance */
 
 	/* state of a try in a batch */
 	bool		speculative;	/* the pending entry is such a try */
@@ -89,10 +90,10 @@ restart_clock(Wait *wait)
 }
 
 /*
- * Request the lock. From here on its entry is pending, and must be released on any error. For a
- * speculative request the caller notifies the worker.
+ * Make a speculative request. From here on its entry is pending, and must be released on any error.
+ * The caller notifies the worker.
  */
-extern ZklEntry *zkl_wait_submit(Wait *wait, bool speculative);
+extern ZklEntry *zkl_wait_speculate(Wait *wait);
 
 /* Return the result of the request, and note the entry's phase. A refusal raises an error. */
 extern WaitStep zkl_wait_check(Wait *wait, ZklEntry *entry);

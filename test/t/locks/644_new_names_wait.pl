@@ -11,7 +11,7 @@ use ZkTest;
 zookeeper_only('etcd has no directories');
 
 my $zk = coordinator(tick => 500)->start;
-my $node = zk_server('a', $zk, conf => "zklock.new_directories_per_second = 5\nmax_connections = 100\n");
+my $node = zk_server('a', $zk, conf => "zklock.new_directories_per_second = 5\nmax_connections = 100\nlog_lock_waits = on\n");
 my $refused = qr/ERROR:  53400: too many new lock names/;
 
 # Returns a session of a new role, which has its whole allowance.
@@ -83,21 +83,38 @@ like($flood->query(q{SELECT zk_lock_acquire('held', 'write')}), qr/^\d+$/, 'a lo
 like($flood->query(q{BEGIN; SET LOCAL statement_timeout = 100; SELECT zk_lock_acquire('x'); ROLLBACK}),
 	qr/ERROR:  57014.*while waiting for lock "x"/s, 'statement_timeout ends the wait');
 
+# A name of this depth gets no share of the rate, so its wait lasts.
+my $deep = 'x' . '/d' x 99;
 sub begin_to_wait
 {
 	exhaust();
-	$flood->send(q{SELECT zk_lock_acquire('x')});
-	return $node->poll_query_until('postgres',
-		q{SELECT query ~ '''x''' AND wait_event_type = 'Extension' FROM pg_stat_activity WHERE usename = 'flood'}) || die 'no wait';
+	$flood->send("SELECT zk_lock_acquire('$deep')");
+	return $node->poll_query_until('postgres', "SELECT state = 'waiting' AND node IS NULL FROM zk_locks WHERE name = '$deep'") || die 'no wait';
 }
-begin_to_wait();
+my $why = qr/.*\n.*DETAIL: +The role has used up its allowance/;
+ok(begin_to_wait(), 'zk_locks shows the wait');
+ok(defined poll_until(sub { log_since($node, 0) =~ /still waiting for lock "$deep"$why/ }), 'log_lock_waits logs it');
+$node->poll_query_until('postgres', "SELECT now() > wait_start + '4 s' FROM zk_locks WHERE name = '$deep'") or die 'the wait has ended';
 sql($node, 'SELECT pg_cancel_backend(' . $flood->backend . ')');
-like($flood->wait, qr/ERROR:  57014/, 'so does a cancel');
+like($flood->wait, qr/NOTICE: .* is delayed$why.*ERROR:  57014/s, 'the client gets a notice, and a cancel ends the wait');
+is(sql($node, "SELECT count(*) FROM zk_locks WHERE name = '$deep'"), 0, 'its row is gone');
 begin_to_wait();
 lose($zk, 'held');
 like($flood->wait, qr/ERROR:  ZK001/, 'and the loss of another lock');
 $flood->query('SELECT zk_lock_release_all()');
-is(scalar contenders($zk, 'x'), 0, 'no request is left');
+is(contenders($zk, 'x') + contenders($zk, $deep), 0, 'no request is left');
+
+# Tries take each directory as soon as the allowance has one.
+exhaust();
+$flood->send(loop_of(100_000, q{BEGIN PERFORM zk_xact_lock_try_acquire('greedy' || i); EXCEPTION WHEN configuration_limit_exceeded THEN PERFORM pg_sleep(0.01); END}));
+my @starved = map { ZkTest::Session->new($node, user => 'flood') } 1 .. 3;
+$starved[0]->send(q{SELECT zk_lock_acquire('held')});
+$starved[1]->send(q{SELECT zk_semaphore_acquire('fresh', 2)});
+$starved[2]->send(q{SELECT (zk_locks_acquire('{new1,new2,new3}'))[1]});
+like($_->wait, qr/^\d+\z/m, 'tries do not starve a waiting request') foreach @starved;
+sql($node, 'SELECT pg_cancel_backend(' . $flood->backend . ')');
+like($flood->wait, qr/ERROR:  57014/, 'although they went on');
+$_->quit foreach @starved;
 
 poll_until(sub { scalar $zk->ls(lock_directory('single')) >= 200 }) // die 'the batch does not advance';
 reserve_is_left($_) foreach sort keys %batches;
