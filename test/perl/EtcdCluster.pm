@@ -19,6 +19,7 @@ use warnings;
 use Carp;
 use File::Path qw(make_path remove_tree);
 use HTTP::Tiny ();
+use List::Util qw(max sum0);
 use POSIX ();
 use Time::HiRes ();
 use ZkProcess;
@@ -186,12 +187,29 @@ Another machine in place of member $n, which was killed: other ports, no data.
 sub replace_node
 {
 	my ($self, $node) = @_;
-	croak 'a node behind a proxy is not replaced' if $self->{proxy} || $self->{quorum_proxy};
 	$self->empty_node($node);
-	my $others = { map { ($_ => $self->{port}{$_}) } grep { $_ != $node } $self->all };
-	$self->_assign_ports;
-	$self->{port}{$_} = $others->{$_} foreach keys %$others;
+	$self->_move_node($node);
 	return $self->start_node($node, wait => 0);
+}
+
+# etcd refuses to change its members until all have been connected for some seconds.
+sub add_nonvoter
+{
+	my ($self) = @_;
+	my $learner = { peerURLs => [ $self->_peer_url(ZkCluster::NONVOTER) ], isLearner => JSON::PP::true };
+	poll(sub { $self->{learner} = $self->v3('cluster/member/add', $learner)->{member} }) or croak 'the learner is not added';
+	$self->{joins}{ +ZkCluster::NONVOTER } = [ $self->all, ZkCluster::NONVOTER ];
+	delete $self->{known}{ +ZkCluster::NONVOTER };
+	return $self->SUPER::add_nonvoter;
+}
+
+sub remove_nonvoter
+{
+	my ($self) = @_;
+	$self->SUPER::remove_nonvoter;
+	poll(sub { !defined $self->v3('cluster/member/remove', { ID => $self->{learner}{ID} })->{error} })
+	  or croak 'the learner is not removed';
+	return;
 }
 
 # ---------------------------------------------------------------------
@@ -203,6 +221,12 @@ The member's answer to Maintenance.Status, or undef: version, dbSize, leader, ra
 
 =item $etcd->member_list
 
+=item $etcd->usage
+
+Two running totals: the requests that have failed with a code that etcd's own alerts count, and the
+entries of the log. Changes of the members are not among those requests. A member forgets its failures
+when it ends, so call this method before that too.
+
 =cut
 
 sub status
@@ -213,6 +237,20 @@ sub status
 }
 
 sub member_list { my ($self) = @_; return @{ $self->v3_ok('cluster/member/list', {})->{members} // [] }; }
+
+sub usage
+{
+	my ($self) = @_;
+	my $alerting = qr/Unknown|FailedPrecondition|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded/;
+	foreach my $node (grep { $self->{state}{$_} eq 'running' } keys %{ $self->{state} })
+	{
+		my $response = HTTP::Tiny->new->get($self->url($node) . '/metrics');
+		croak "node $node has no metrics: $response->{content}" unless $response->{success};
+		$self->{failures}{ $self->pid($node) } =
+		  sum0($response->{content} =~ /^grpc_server_handled_total\{grpc_code="$alerting",grpc_method="(?!Member).*\} (\S+)$/mg);
+	}
+	return (sum0(values %{ $self->{failures} }), max(map { ($self->status($_) // {})->{raftIndex} // 0 } $self->up));
+}
 
 sub mode
 {

@@ -45,6 +45,9 @@ use Time::HiRes qw(time);
 use ZkProcess;
 use ZkProxy;
 
+# The number of the node without a vote.
+use constant NONVOTER => 4;
+
 my @live;    # everything started by this process and not stopped yet
 my $blocks = 0;    # port blocks handed out by this process
 
@@ -59,6 +62,7 @@ my $blocks = 0;    # port blocks handed out by this process
 				no use for it
 	proxy		1: clients go through a proxy per node (see proxy())
 	quorum_proxy	1: so do the links between servers (see isolate())
+	nonvoter	1: there is room for a learner or an observer (see add_nonvoter())
 	fsync		1: the nodes keep their data on disk and wait for it; etcd's freeze_disk() needs this
 	log_dir		where server logs go (default: the temporary directory, and so
 				away with it; $ENV{TESTLOGDIR} when that is set)
@@ -77,6 +81,7 @@ sub new
 		tick => 2000,
 		proxy => 0,
 		quorum_proxy => 0,
+		nonvoter => 0,
 		fsync => 0,
 		log_dir => $ENV{TESTLOGDIR},
 		$class->_defaults);
@@ -98,6 +103,12 @@ sub new
 	@$self{ 'keeper', 'keeper_pipe' } = start_keeper($self->{dir});
 	push @live, $self;
 	$self->_assign_ports;
+	if ($self->{nonvoter})
+	{
+		croak 'a node without a vote needs three others, and no quorum_proxy' if $self->{nodes} == 1 || $self->{quorum_proxy};
+		my @ports = $self->_reserve_ports;
+		$self->{port}{ +NONVOTER } = { map { $_ => shift @ports } $self->_node_ports };
+	}
 	$self->_configure($_) foreach $self->all;
 	return $self;
 }
@@ -138,7 +149,7 @@ sub stop
 	my ($self) = @_;
 	return if $self->{owner} != $$ || !$self->{keeper};
 
-	foreach my $node ($self->all)
+	foreach my $node ($self->all, NONVOTER)
 	{
 		$self->kill_node($node) if $self->{pid}{$node};
 	}
@@ -255,6 +266,30 @@ sub start_all
 	my ($self) = @_;
 	$self->start_node($_, wait => 0) foreach grep { !$self->{pid}{$_} } $self->all;
 	return $self->wait_for_quorum;
+}
+
+=item ->add_nonvoter, ->remove_nonvoter
+
+With the option nonvoter: start or remove a learner of etcd, or an observer of ZooKeeper. add_nonvoter
+returns its number. Only methods that are given this number include the node.
+
+=cut
+
+sub add_nonvoter
+{
+	my ($self) = @_;
+	croak 'option nonvoter is needed' unless $self->{nonvoter};
+	$self->_configure(NONVOTER);
+	$self->start_node(NONVOTER);
+	return NONVOTER;
+}
+
+sub remove_nonvoter
+{
+	my ($self) = @_;
+	$self->kill_node(NONVOTER);
+	remove_tree("$self->{dir}/" . NONVOTER . '/data');
+	return;
 }
 
 sub pid { my ($self, $node) = @_; return $self->{pid}{$node}; }
@@ -477,7 +512,7 @@ sub node_of
 # PostgreSQL's test library picks (49152 and up), in blocks that processes side by side
 # do not share unless their ids are a thousand apart; the probe sees the rest. All
 # have five digits, which zkproxy.pl relies on.
-sub _assign_ports
+sub _reserve_ports
 {
 	my ($self) = @_;
 	my $size = 25;
@@ -490,21 +525,40 @@ sub _assign_ports
 
 		# The last port stays bound. It keeps other tests out of the block while all nodes are down.
 		push @{ $self->{reserved} }, _port_is_free(pop @ports) // next;
-
-		foreach my $node ($self->all)
-		{
-			$self->{port}{$node} = { map { $_ => shift @ports } $self->_node_ports };
-		}
-		foreach my $node ($self->all)
-		{
-			foreach my $other (grep { $_ != $node } $self->all)
-			{
-				$self->{link}{"$node$other"} = { map { $_ => shift @ports } $self->_link_ports };
-			}
-		}
-		return;
+		return @ports;
 	}
 	croak 'no free ports';
+}
+
+sub _assign_ports
+{
+	my ($self) = @_;
+	my @ports = $self->_reserve_ports;
+
+	foreach my $node ($self->all)
+	{
+		$self->{port}{$node} = { map { $_ => shift @ports } $self->_node_ports };
+	}
+	foreach my $node ($self->all)
+	{
+		foreach my $other (grep { $_ != $node } $self->all)
+		{
+			$self->{link}{"$node$other"} = { map { $_ => shift @ports } $self->_link_ports };
+		}
+	}
+	return;
+}
+
+# Give a node other ports, also at the proxy.
+sub _move_node
+{
+	my ($self, $node) = @_;
+	croak 'a node whose links have a proxy is not replaced' if $self->{quorum_proxy};
+	my %others = map { ($_ => $self->{port}{$_}) } grep { $_ != $node } $self->all;
+	$self->_assign_ports;
+	$self->{port}{$_} = $others{$_} foreach keys %others;
+	$self->proxy($node, 'move', map { "127.0.0.1:$self->{port}{$node}{$_}" } qw(front client)) if $self->{proxy};
+	return;
 }
 
 sub _port_is_free
@@ -522,7 +576,7 @@ sub _start_proxy
 	my @routes;
 	push @routes,
 	  map { "client$_=127.0.0.1:$self->{port}{$_}{front}=127.0.0.1:$self->{port}{$_}{client}" . $self->_client_protocol }
-	  $self->all
+	  sort keys %{ $self->{port} }
 	  if $self->{proxy};
 	push @routes, $self->_link_routes if $self->{quorum_proxy};
 	$self->{network} = ZkProxy->new("$self->{dir}/proxy", @routes);

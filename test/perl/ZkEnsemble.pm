@@ -99,13 +99,29 @@ to know its address when they are stopped and started.
 sub replace_node
 {
 	my ($self, $node) = @_;
-	croak 'a node behind a proxy is not replaced' if $self->{proxy} || $self->{quorum_proxy};
 	remove_tree("$self->{dir}/$node/data");
-	my $others = { map { ($_ => $self->{port}{$_}) } grep { $_ != $node } $self->all };
-	$self->_assign_ports;
-	$self->{port}{$_} = $others->{$_} foreach keys %$others;
+	$self->_move_node($node);
 	$self->_configure($_) foreach $self->all;
 	return $self->start_node($node, wait => 0);
+}
+
+=item $zk->usage
+
+Two running totals: the requests that have failed, and the writes. The proxy counts them.
+
+=cut
+
+sub usage
+{
+	my ($self) = @_;
+	my ($failed, $writes) = (0, 0);
+	foreach my $node (keys %{ $self->{port} })
+	{
+		my (undef, @counts) = split ' ', $self->proxy($node, 'usage');
+		$failed += $counts[0];
+		$writes += $counts[1];
+	}
+	return ($failed, $writes);
 }
 
 =item $zk->four_letter_word($n, $word, $timeout)
@@ -174,6 +190,11 @@ sub _configure
 			my $ports = $self->{quorum_proxy}
 			  && $other != $node ? $self->{link}{"$node$other"} : $self->{port}{$other};
 			$cfg{"server.$other"} = "127.0.0.1:$ports->{quorum}:$ports->{election}";
+		}
+		if (my $ports = $self->{port}{ +ZkCluster::NONVOTER })
+		{
+			$cfg{ 'server.' . ZkCluster::NONVOTER } = "127.0.0.1:$ports->{quorum}:$ports->{election}:observer";
+			$cfg{peerType} = 'observer' if $node == ZkCluster::NONVOTER;
 		}
 	}
 	make_path("$dir/data");

@@ -45,6 +45,9 @@
 #	NAME round_trips		"ok N", and count from 0 again: the longest chain of requests and answers in
 #							which each was sent after the one before had arrived; needs a delay
 #	NAME counted			"ok N", and count from 0 again: the keys that etcd has only counted
+#	NAME usage				"ok FAILED WRITES", in total: the answers with an error other than a missing,
+#							existing, changed or non-empty node, and the requests that write (ZooKeeper only)
+#	NAME move LISTEN TARGET	reset all connections, and go on with these addresses
 #	NAME freeze_at OP		freeze when the next request of type OP comes, which is lost (etcd only)
 #	NAME hold_at OP			the same, but pass lets that request go on
 #	NAME goodbye			tell all clients that no more calls are taken than they have made (GOAWAY, etcd
@@ -117,6 +120,11 @@ my %etcd_errors = (
 	denied => [ 7, 'etcdserver: permission denied' ],
 	learner => [ 9, 'etcdserver: rpc not supported for learner' ]);
 
+# ZooKeeper's operations that write, and the results that a client expects: ok, NoNode, BadVersion,
+# NodeExists and NotEmpty.
+my %is_write = map { ($_ => 1) } 1, 2, 5, 7, 14, 15, 19, 21;
+my %is_expected = map { ($_ => 1) } 0, -101, -103, -110, -111;
+
 my ($control_path, @specs) = @ARGV;
 die "usage: zkproxy.pl CONTROL_SOCKET NAME=LISTEN=TARGET[=raw|=OLD/NEW]...\n"
   unless @specs;
@@ -161,6 +169,8 @@ sub new_route
 		trips => [ 0, 0 ],    # the latest round trip that has reached the client, the server
 		forget => 0,
 		fired => 0,
+		failed => 0,
+		writes => 0,
 	};
 }
 
@@ -514,6 +524,7 @@ sub client_bytes
 			$route->{forget} = 0;
 			$route->{fired}++;
 		}
+		$route->{writes}++ if counts($conn, $frame) && $is_write{ unpack 'x8 l>', $frame };
 		$conn->{greeted}[0] = 1;
 		$forward .= $frame;
 	}
@@ -549,6 +560,8 @@ sub server_bytes
 		# the answer to a handshake: version, timeout, ZooKeeper session, password
 		$route->{session} = sprintf '%016x %s', unpack 'x12 q> x4 H32', $frame
 		  if !$conn->{greeted}[1] && !$conn->{unframed} && length $frame >= 40;
+		$route->{failed}++
+		  if $conn->{greeted}[1] && !$conn->{unframed} && length $frame >= 20 && !$is_expected{ unpack 'x16 l>', $frame };
 		next if $conn->{greeted}[1]
 		  && ($route->{mode} eq 'only_handshakes' || drops_event($route, unpack('l>', substr($frame, 4, 4)) == XID_EVENT));
 		$conn->{greeted}[1] = 1;
@@ -724,6 +737,18 @@ sub command
 	elsif ($verb eq 'counted')
 	{
 		return 'ok ' . (delete $route->{counted} // 0);
+	}
+	elsif ($verb eq 'usage')
+	{
+		return 'error only ZooKeeper has that' if $route->{h2} || $route->{raw};
+		return "ok $route->{failed} $route->{writes}";
+	}
+	elsif ($verb eq 'move')
+	{
+		return 'error which addresses?' unless defined $error;
+		reset_connection($_) foreach @mine;
+		@$route{qw(listen target)} = ($op, $error);
+		open_listener($route) or return "error $!";
 	}
 	elsif ($verb eq 'round_trips')
 	{
