@@ -22,6 +22,7 @@
 
 #include "backend/deadlock/deadlock.h"
 #include "backend/deadlock/look.h"
+#include "backend/holds.h"
 #include "backend/latch.h"
 #include "backend/messages.h"
 
@@ -160,6 +161,12 @@ zkl_coordinator_name(void)
 void
 zkl_require_valid_config(void)
 {
+}
+
+ZklHold *
+zkl_holds_find(const char *name)
+{
+	return NULL;
 }
 
 char *

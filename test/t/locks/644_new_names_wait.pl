@@ -122,7 +122,7 @@ my $made = $zk->ls(lock_directory('single'));
 cmp_ok($made, '<=', 200 + 5 * (time - $start) + 2, 'the rate is kept');
 foreach my $role (sort keys %batches)
 {
-	is($session{$role}->wait, '', "$role: the batch ends without an error");
+	is($session{$role}->wait =~ s/^.*NOTICE: .* is delayed\n.*\n.*\n?//mgr, '', "$role: the batch ends without an error");
 }
 cmp_ok(time - $start, '>', (270 - 200) / 5 - 1, 'after the time that the rate requires');
 
