@@ -93,7 +93,7 @@ typedef struct ZklCoordinator ZklCoordinator;
  * before any implementation is loaded, so its size for each slot is fixed here, and for how
  * many slots there is room at least.
  */
-#define ZKL_SURVIVOR_SIZE	1280
+#define ZKL_SURVIVOR_SIZE	1344
 #define ZKL_MEMORY_SLOTS_MIN		1024
 #define ZKL_ZOOKEEPER_SLOT_MEMORY	320
 #define ZKL_ETCD_SLOT_MEMORY		0
@@ -433,6 +433,9 @@ typedef enum ZklEventKind
 	ZKL_EVENT_TROUBLE,			/* the entry of "cause" is now "text"; ""
 								 * clears it. It lasts for "timeout", unless
 								 * that is 0 */
+	ZKL_EVENT_WRITES_LOST,		/* the coordinator has lost acknowledged
+								 * writes: no backend may use a new grant
+								 * before "deadline" */
 	ZKL_EVENT_CANNOT_GO_ON		/* not in this process: "text" says why */
 } ZklEventKind;
 

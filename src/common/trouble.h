@@ -51,6 +51,7 @@ typedef enum ZklTrouble
 	ZKL_TROUBLE_KEYS,			/* too many keys for a change of etcd's leader */
 	ZKL_TROUBLE_TLS_WARNING,	/* earlier TLS files are in use, or the client
 								 * certificate has expired */
+	ZKL_TROUBLE_LOST_WRITES,	/* ZooKeeper has lost acknowledged writes */
 
 	ZKL_TROUBLES				/* their number */
 } ZklTrouble;

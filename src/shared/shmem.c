@@ -121,6 +121,7 @@ shmem_startup(void)
 		pg_atomic_init_u64(&zkl_shared->mark, 0);
 		pg_atomic_init_u64(&zkl_shared->mark_sent, 0);
 		pg_atomic_init_u32(&zkl_shared->mark_wanted, 0);
+		pg_atomic_init_u64(&zkl_shared->no_grants_until, 0);
 		for (int i = 0; i < ZKL_TROUBLES; i++)
 			pg_atomic_init_u32(&zkl_shared->trouble[i].version, 0);
 		pg_atomic_init_u32(&zkl_shared->server.version, 0);

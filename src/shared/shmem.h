@@ -141,6 +141,9 @@ typedef struct ZklShared
 	pg_atomic_uint64 mark_sent;
 	pg_atomic_uint32 mark_wanted;
 
+	/* A ZklTime; see ZKL_EVENT_WRITES_LOST. Written by the worker only. */
+	pg_atomic_uint64 no_grants_until;
+
 	ZklText		trouble[ZKL_TROUBLES];	/* see common/trouble.h */
 	ZklText		server;			/* of the coordinator, that the worker is
 								 * connected to */

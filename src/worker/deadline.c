@@ -64,6 +64,9 @@ zkl_deadline_event(const ZklEvent *event)
 		case ZKL_EVENT_MARKED:
 			marked(event);
 			break;
+		case ZKL_EVENT_WRITES_LOST:
+			pg_atomic_write_u64(&zkl_shared->no_grants_until, event->deadline);
+			break;
 		default:
 			Assert(false);
 			break;

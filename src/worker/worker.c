@@ -249,6 +249,7 @@ drain_events(void)
 			case ZKL_EVENT_ENDED:
 			case ZKL_EVENT_ACKNOWLEDGED:
 			case ZKL_EVENT_MARKED:
+			case ZKL_EVENT_WRITES_LOST:
 				zkl_deadline_event(&event);
 				break;
 			case ZKL_EVENT_TROUBLE:

@@ -606,7 +606,11 @@ note_deleted(Zk *zk, int i, int rc, ZklTime now)
 	char		node[ZKL_OWN_NODE_SIZE];
 
 	if (rc == ZKL_RC_OK || rc == ZKL_RC_NONODE)
+	{
 		slot->kept_since = 0;
+		if (queue->state == ZKL_QUEUE_DELETING && queue->uuid[0] != '\0')
+			zk_suspect_deleted(zk, slot->want.name, queue->uuid);
+	}
 	else if (rc == ZKL_RC_NOAUTH && slot->kept_since == 0)
 	{
 		slot->kept_since = now;

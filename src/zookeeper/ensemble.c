@@ -172,7 +172,7 @@ next_run(const Zk *zk, ZklTime now)
 		until = Min(until, zk->next_heartbeat);
 	if (zk->link == LINK_CONNECTED && zk->in_flight > 0)
 		until = Min(until, zk->silent_since + zkl_lease_stall(zk->lease.timeout));
-	if (zk->link != LINK_CONNECTED ||
+	if (zk->link != LINK_CONNECTED || zk->version_query.node != NULL ||
 		(zk->ntodo > 0 && zk->member_known && zk->in_flight < MAX_IN_FLIGHT))
 		until = Min(until, now + DISCONNECTED_POLL);
 	return until;
@@ -189,6 +189,7 @@ run(Zk *zk)
 	tick(zk, now);
 	zk_questions_send(zk, now);
 	until = zk_send_wanted(zk);
+	zk_version_advance(zk, now);
 	relay_log_lines(zk);
 	zk_security_report_failures(zk, now);
 	if (zk->requests > MAX_REQUESTS)
@@ -442,6 +443,7 @@ health(Zk *zk, ZklCoordinatorHealth *health)
 	health->session = zk->session;
 	health->timeout = zk->lease.timeout;
 	memcpy(health->server, zk->server, sizeof(health->server));
+	snprintf(health->version, sizeof(health->version), "%s", zk_version_of_server(zk));
 	health->heartbeat_sent = zk->heartbeat_sent;
 	health->heartbeat_took = zk->heartbeat_took;
 	health->clock = zk->clock;

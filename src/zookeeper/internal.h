@@ -12,7 +12,9 @@
  *	notes.c			of that, what servers keep there beside their locks
  *	listing.c		and the names of all locks and jobs, in pages
  *	namesakes.c		another server that has our name
- *	suspects.c		creates that may come late, directories that nobody will use
+ *	suspects.c		creates that may come late, deletions that may be lost, directories that nobody will use
+ *	loss.c			what follows when the ensemble has lost acknowledged writes
+ *	version.c		the version of the connected node
  *
  * All of it runs in the worker's main thread. What the client library's threads do is
  * in client.c; replies come from there as records (ZklOp), each with its handler.
@@ -139,11 +141,18 @@ typedef struct PathOfSlot
  * A container that never had a child is never removed by ZooKeeper. A request that made
  * one and then no node (it was cancelled, or refused) asks for it to be removed, which
  * fails where somebody uses it.
+ *
+ * An ensemble that loses a deletion brings the node back, and it would block its lock until the
+ * session ends. If a later heartbeat is lost too, session.c ends the session. So a deleted node is
+ * a dormant suspect until the next heartbeat is acknowledged. It is looked for only if the
+ * connection ends before that.
  */
 typedef struct Suspect
 {
 	char		name[ZKL_NAME_MAX + 1]; /* of the lock; "" = unused */
 	char		uuid[ZKL_UUID_SIZE];	/* "" = the directory */
+	bool		was_deleted;	/* the node's deletion was acknowledged */
+	bool		dormant;
 	uint32_t	serial;			/* which use of this place it is */
 	ZklTime		until;
 } Suspect;
@@ -167,6 +176,7 @@ typedef struct Survivor
 								 * not known */
 	int64_t		namesake;		/* see namesakes.c */
 	bool		ending;			/* the session is to be ended, and is not yet */
+	ZklTime		no_grants_until;	/* see loss.c; 0 = no loss was noticed */
 	ZklSavedAddresses addresses;
 } Survivor;
 
@@ -219,6 +229,30 @@ typedef struct Security
 	bool		was_cut;		/* the worker has caused the next failure */
 } Security;
 
+/* What a node has said about its version. */
+typedef struct NodeVersion
+{
+	uint64_t	hash;			/* of its address; 0 = unused */
+	char		version[ZKL_VERSION_SIZE];	/* "" = none */
+	ZklTime		silent_until;
+} NodeVersion;
+
+#define KNOWN_NODES			16
+
+typedef struct VersionQuery
+{
+	NodeVersion nodes[KNOWN_NODES];
+	unsigned int nadded;
+	uint32_t	connection;		/* the latest one whose node was considered */
+
+	NodeVersion *node;			/* that is being queried, or NULL */
+	ZklEndpoint end;
+	ZklTime		until;
+	size_t		sent;
+	size_t		received;
+	char		reply[1024];
+} VersionQuery;
+
 struct ZklCoordinator
 {
 	ZklTarget	target;
@@ -258,7 +292,7 @@ struct ZklCoordinator
 	bool		member_known;	/* our member node exists */
 	char		member_path[ZKL_PATH_SIZE];
 	int			root_rc;		/* of its parents; see zk_mkdirs_result() */
-	int64_t		zxid;			/* of the session's latest write; 0 = none */
+	int64_t		zxid;			/* of this worker's latest heartbeat; 0 = none */
 	ZklTime		disconnected_at;
 	ZklTime		handshake_bound;	/* at or before the handshake was sent */
 	uint64_t	looked[LOOK_MAX];	/* sockets open at the last look */
@@ -338,10 +372,14 @@ struct ZklCoordinator
 	/* suspects.c */
 	Suspect    *suspects;
 	int			max_suspects;
-	int			nsuspects;
+	int			nsuspects;		/* without the dormant ones */
+	int			ndormant;
 	int			next_suspect;	/* where the next one is put */
 	int			suspect_cursor; /* where the next look begins */
 	int			suspects_dropped;
+
+	/* version.c */
+	VersionQuery version_query;
 
 	/* ensemble.c */
 	ZklTime		next_tick;
@@ -483,8 +521,20 @@ extern bool zk_write_member(Zk *zk, ZklOp *op, ZklTime now);
 /* suspects.c */
 extern void zk_suspects_init(Zk *zk);
 extern void zk_suspect_add(Zk *zk, const char *name, const char *uuid);
+extern void zk_suspect_deleted(Zk *zk, const char *name, const char *uuid);
+extern void zk_suspects_confirm(Zk *zk);
+extern void zk_suspects_wake(Zk *zk, ZklTime now);
 extern void zk_suspects_forget_creates(Zk *zk);
 extern int	zk_suspects_leaving(const Zk *zk, const char *node);
 extern void zk_suspects_send(Zk *zk, ZklTime now);
+
+/* loss.c */
+extern void zk_loss_noticed(Zk *zk, ZklTime now);
+extern void zk_loss_publish(Zk *zk, ZklTime now);
+
+/* version.c */
+extern const char *zk_version_hint(int major, int minor, int patch);
+extern const char *zk_version_of_server(Zk *zk);
+extern void zk_version_advance(Zk *zk, ZklTime now);
 
 #endif							/* ZKL_ZOOKEEPER_INTERNAL_H */

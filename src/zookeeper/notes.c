@@ -225,6 +225,13 @@ on_written(Zk *zk, ZklOp *op, ZklTime now)
 	if (asked == NULL)
 		return;
 	note = &asked->answer->note;
+
+	/*
+	 * The worker notices lost writes by its heartbeats, so one follows at
+	 * once. The report of an attempt is not worth that.
+	 */
+	if (note->kind == ZKL_NOTE_TICK || (note->kind == ZKL_NOTE_JOB && !asked->question.reports_work))
+		zk->mark_wanted = true;
 	if (op->rc == ZKL_RC_OK && asked->question.note.len > 0)
 	{
 		/* of a TICK that was made the folder's part is not known */

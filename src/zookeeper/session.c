@@ -74,6 +74,7 @@ zk_session_attach(Zk *zk, ZklTime now, bool *goes_on)
 	zk->answered_at = zk->written_at = now;
 	use_chroot_of_hosts(zk);
 	zk_namesakes_attach(zk, now, *goes_on);
+	zk_loss_publish(zk, now);
 	if (!*goes_on)
 		return;
 	zk->session = survivor->session;
@@ -346,7 +347,6 @@ zk_session_end(Zk *zk, const char *why, bool close)
 	zk_suspects_forget_creates(zk);
 	memset(zk->known_dirs, 0, sizeof(zk->known_dirs));
 	zk->member_known = false;
-	zk->zxid = 0;
 	zk->held_back_sent = 0;
 
 	zk_contenders_session_gone(zk);
@@ -570,6 +570,7 @@ on_connected(Zk *zk, ZklTime now)
 	 */
 	zk->next_heartbeat = now;
 	zk_heartbeat_if_due(zk, now);
+	zk_suspects_wake(zk, now);
 }
 
 static void
@@ -863,9 +864,8 @@ zk_lease_release_held_back(Zk *zk)
 
 /*
  * Our writes to the member node count up, its version and the ensemble's zxid. If one
- * has gone back, the ensemble was restored from a backup that has our ZooKeeper session
- * in it, and with it the nodes of locks that were given back since: they would be
- * there as long as we are. "version" is 0 for its creation.
+ * has gone back, the ensemble has lost writes (loss.c). It may have the nodes of locks that were
+ * released since, and would keep them as long as the session. "version" is 0 for its creation.
  */
 static bool
 has_gone_back(Zk *zk, const ZklOp *op, int64_t version)
@@ -906,9 +906,13 @@ note_acknowledged(Zk *zk, const ZklOp *op, int64_t version, ZklTime now)
 {
 	if (zk->session != 0 && has_gone_back(zk, op, version))
 	{
-		zk_session_to_end(zk, "The ensemble has lost acknowledged writes, probably because it was restored from a backup.");
+		zk_loss_noticed(zk, now);
+		zk_session_to_end(zk, "The ensemble has lost acknowledged writes.");
 		return false;
 	}
+	/* a new member node would not show that this write was lost */
+	if (version > 0)
+		zk_suspects_confirm(zk);
 	zk->heartbeats++;
 	zk->heartbeat_sent = op->sent;
 	zk->heartbeat_took = now - op->sent;

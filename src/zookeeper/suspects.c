@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * suspects.c
- *	  Creates that may come late, and directories that nobody will use.
+ *	  Creates that may come late, deletions that may be lost, and directories that nobody will use.
  *
  * internal.h (Suspect) says why they have to be looked after.
  *
@@ -24,20 +24,35 @@ static void on_sweep(Zk *zk, ZklOp *op, ZklTime now);
 static void on_swept(Zk *zk, ZklOp *op, ZklTime now);
 static void on_list(Zk *zk, ZklOp *op, ZklTime now);
 
+static int *
+counter_of(Zk *zk, const Suspect *suspect)
+{
+	return suspect->dormant ? &zk->ndormant : &zk->nsuspects;
+}
+
+static void
+drop_suspect(Zk *zk, Suspect *suspect)
+{
+	assert(*counter_of(zk, suspect) > 0);
+	suspect->name[0] = '\0';
+	suspect->serial++;
+	(*counter_of(zk, suspect))--;
+}
+
 /* Take over what an earlier worker left. */
 void
 zk_suspects_init(Zk *zk)
 {
 	for (int i = 0; i < zk->max_suspects; i++)
-		zk->nsuspects += zk->suspects[i].name[0] != '\0';
+		if (zk->suspects[i].name[0] != '\0')
+			(*counter_of(zk, &zk->suspects[i]))++;
 	if (zk->session == 0)
 		zk_suspects_forget_creates(zk);
 }
 
-/* Look out for a node of this request, or, with uuid "", after the lock's directory. When
- * there is no room, one of those that are there makes it, and tick() says so. */
-void
-zk_suspect_add(Zk *zk, const char *name, const char *uuid)
+/* When there is no room, one of those that are there makes it, and tick() says so. */
+static void
+add_suspect(Zk *zk, const char *name, const char *uuid, bool deleted)
 {
 	int			n = zk->max_suspects;
 	Suspect    *suspect;
@@ -47,24 +62,59 @@ zk_suspect_add(Zk *zk, const char *name, const char *uuid)
 	suspect = &zk->suspects[zk->next_suspect];
 	zk->next_suspect = (zk->next_suspect + 1) % n;
 	if (suspect->name[0] != '\0')
+	{
 		zk->suspects_dropped++;
-	else
-		zk->nsuspects++;
+		drop_suspect(zk, suspect);
+	}
+	suspect->was_deleted = suspect->dormant = deleted;
+	(*counter_of(zk, suspect))++;
 	suspect->serial++;
-	suspect->until = zkl_now() + SUSPECT_PERIOD;
+	suspect->until = deleted ? 0 : zkl_now() + SUSPECT_PERIOD;
 	snprintf(suspect->uuid, sizeof(suspect->uuid), "%s", uuid);
 	snprintf(suspect->name, sizeof(suspect->name), "%s", name);
+}
+
+/* Look out for a node of this request, or, with uuid "", after the lock's directory. */
+void
+zk_suspect_add(Zk *zk, const char *name, const char *uuid)
+{
+	add_suspect(zk, name, uuid, false);
 	if (uuid[0] != '\0')
 		zk_debug(zk, "zklock: checking for an orphaned node of request %s, lock \"%s\"", uuid, name);
 }
 
-static void
-drop_suspect(Zk *zk, Suspect *suspect)
+/* The node of this request is deleted. An early heartbeat makes room when many such suspects gather. */
+void
+zk_suspect_deleted(Zk *zk, const char *name, const char *uuid)
 {
-	assert(zk->nsuspects > 0);
-	suspect->name[0] = '\0';
-	suspect->serial++;
-	zk->nsuspects--;
+	add_suspect(zk, name, uuid, true);
+	zk->mark_wanted |= zk->ndormant == zk->max_suspects / 2;
+}
+
+/* A heartbeat was acknowledged. Replies keep their order, so it follows the deletions of all dormant suspects. */
+void
+zk_suspects_confirm(Zk *zk)
+{
+	for (int i = 0; i < zk->max_suspects && zk->ndormant > 0; i++)
+	{
+		if (zk->suspects[i].name[0] == '\0' || !zk->suspects[i].dormant)
+			continue;
+		drop_suspect(zk, &zk->suspects[i]);
+		zk->next_suspect = Min(zk->next_suspect, i);
+	}
+}
+
+/* The connection is new, and its first heartbeat is sent. Look for the dormant suspects before any request follows. */
+void
+zk_suspects_wake(Zk *zk, ZklTime now)
+{
+	if (zk->ndormant == 0)
+		return;
+	for (int i = 0; i < zk->max_suspects; i++)
+		zk->suspects[i].dormant = false;
+	zk->nsuspects += zk->ndormant;
+	zk->ndormant = 0;
+	zk_suspects_send(zk, now);
 }
 
 /* No late create of a ZooKeeper session that is over can come; directories stay. */
@@ -107,7 +157,7 @@ zk_suspects_send(Zk *zk, ZklTime now)
 		if (sent >= SUSPECTS_PER_TICK || zk->in_flight >= MAX_IN_FLIGHT)
 			return;
 		zk->suspect_cursor = (i + 1) % n;
-		if (suspect->name[0] == '\0')
+		if (suspect->name[0] == '\0' || suspect->dormant)
 			continue;
 		sent++;
 		if (suspect->uuid[0] == '\0')
@@ -142,8 +192,13 @@ on_list(Zk *zk, ZklOp *op, ZklTime now)
 			drop_suspect(zk, suspect);
 		return;
 	}
-	zk_log(zk, NULL, "zklock: deleting node \"%s\" of lock \"%s\", which a delayed request created",
-		   op->listing.own, suspect->name);
+	zk_log(zk, NULL, "zklock: deleting node \"%s\" of lock \"%s\", %s", op->listing.own, suspect->name,
+		   suspect->was_deleted ? "which was deleted before" : "which a delayed request created");
+	if (suspect->was_deleted && suspect->until == 0)
+	{
+		suspect->until = now + SUSPECT_PERIOD;
+		zk_loss_noticed(zk, now);
+	}
 	zkl_node_path(path, zk->target.root, suspect->name, op->listing.own);
 	(void) zk_sent(zk, zkl_send_delete(zk_op(zk, NULL, -1, now), path), now);
 	/* we may not delete it, or were away for long: this was the last try */

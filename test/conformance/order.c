@@ -21,7 +21,8 @@ static const char *const names[] = {
 	[ZKL_EVENT_REFUSED] = "REFUSED",[ZKL_EVENT_LOST] = "LOST",
 	[ZKL_EVENT_ASKED_BACK] = "ASKED_BACK",[ZKL_EVENT_CHARGED] = "CHARGED",
 	[ZKL_EVENT_GONE] = "GONE",[ZKL_EVENT_ANSWERED] = "ANSWERED",
-	[ZKL_EVENT_TROUBLE] = "TROUBLE",[ZKL_EVENT_CANNOT_GO_ON] = "CANNOT_GO_ON"
+	[ZKL_EVENT_TROUBLE] = "TROUBLE",[ZKL_EVENT_WRITES_LOST] = "WRITES_LOST",
+	[ZKL_EVENT_CANNOT_GO_ON] = "CANNOT_GO_ON"
 };
 
 static const char *const states[] = {
@@ -273,6 +274,7 @@ order_event(OrderCheck *check, const ZklEvent *event, uint64_t connects)
 			return check_answered(check, event);
 		case ZKL_EVENT_MARKED:
 		case ZKL_EVENT_TROUBLE:
+		case ZKL_EVENT_WRITES_LOST:
 		case ZKL_EVENT_CANNOT_GO_ON:
 			return NULL;
 		default:

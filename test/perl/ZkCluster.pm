@@ -171,6 +171,7 @@ SIGTERM or SIGKILL, and wait for the process to be gone.
 =item ->empty_node($n), ->save_node($n), ->restore_node($n)
 
 Of a node that was stopped or killed: take its data away; copy them aside; put that copy in their place.
+A frozen node can be saved too.
 
 =item ->freeze_node($n), ->thaw_node($n)
 
@@ -217,7 +218,7 @@ sub empty_node
 sub save_node
 {
 	my ($self, $node) = @_;
-	croak "node $node is running" if $self->{pid}{$node};
+	croak "node $node is running" if ($self->{state}{$node} // '') eq 'running';
 	return _copy_tree("$self->{dir}/$node/data", "$self->{dir}/$node/saved");
 }
 

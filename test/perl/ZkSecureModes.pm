@@ -60,6 +60,7 @@ sub test_mode
 	my $node = secure_server("a_$mode", $zk, "zklock.acl = creator\nzklock.session_timeout = 20s");
 	my $other = secure_server("b_$mode", $zk, "zklock.acl = creator\nzklock.hosts = '" . $zk->direct_hosts . q{'});
 	connects($_, "$mode, " . $_->name) foreach $node, $other;
+	ok(eventually(sub { sql($other, 'SELECT coordinator_version FROM zk_session') =~ /^3\./ }), "$mode: the node tells its version");
 
 	my $holder = ZkTest::Session->new($node);
 	$holder->query(q{SELECT zk_lock_acquire('x')});

@@ -26,6 +26,7 @@
 #	NAME drop_events		throw away what a server sends of itself: watches that went off
 #							(of etcd: all that has such an event in it)
 #	NAME only_handshakes	throw away all that a server answers but handshakes
+#	NAME ignore_commands	throw away the command srvr, which then gets no answer
 #	NAME lose_reply [OP]	let the next request (of type OP) reach the server,
 #							wait until the server has answered it, throw that answer
 #							away and reset: done, and the client cannot know
@@ -496,6 +497,11 @@ sub client_bytes
 	$conn->{first} = 0;
 	return $bytes if $route->{raw};
 	return etcd_client_bytes($conn, $bytes) if $route->{h2};
+	if ($route->{mode} eq 'ignore_commands' && $bytes eq 'srvr')
+	{
+		$route->{fired}++;
+		return '';
+	}
 
 	my $forward = '';
 	foreach my $frame (split_frames($conn, 0, $bytes))
@@ -791,7 +797,7 @@ sub command
 	{
 		open_listener($route) or return "error $!" unless $route->{listener};
 	}
-	elsif ($verb =~ /^(?:pass|freeze|drop_replies|drop_events|only_handshakes|lose_reply|lose_request|swallow_reply|swallow_request|freeze_at|hold_at)$/)
+	elsif ($verb =~ /^(?:pass|freeze|drop_replies|drop_events|only_handshakes|ignore_commands|lose_reply|lose_request|swallow_reply|swallow_request|freeze_at|hold_at)$/)
 	{
 		# half of a connection has nothing to say any more
 		reset_connection($_) foreach grep { !$_->{socket}[0] } @mine;

@@ -127,7 +127,7 @@ main(void)
 	}
 	CHECK_INT(failures, 0, "a coordinator in order passes");
 	for (int i = 0; i < ZKL_EVENT_CANNOT_GO_ON; i++)
-		if (i != ZKL_EVENT_REFUSED && i != ZKL_EVENT_CHARGED && i != ZKL_EVENT_TROUBLE)
+		if (i != ZKL_EVENT_REFUSED && i != ZKL_EVENT_CHARGED && i != ZKL_EVENT_TROUBLE && i != ZKL_EVENT_WRITES_LOST)
 			CHECK(seen[i] > 0, "event %d came: %llu times", i, (unsigned long long) seen[i]);
 
 	CHECK(written > 0 && changed > 0, "notes were written: %llu, and found changed: %llu",

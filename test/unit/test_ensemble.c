@@ -329,7 +329,8 @@ void
 zkl_client_peer(ZklClient *client, char *buf, size_t size)
 {
 	(void) client;
-	snprintf(buf, size, "127.0.0.1:2181");
+	/* With an address, the worker would connect to it for its version. */
+	snprintf(buf, size, "%s", "");
 }
 
 bool
@@ -1231,9 +1232,105 @@ test_handover(void)
 	CHECK(!is_third_granted(false), "a waiter that leaves hands nothing over");
 }
 
+/* Acquire and release a lock, up to the reply to its deletion. */
+static void
+release_one(void)
+{
+	want(0, "a");
+	grant(0);
+	zkl_zookeeper.let_go(zk, 0);
+	run_when_due(0);
+	answer_all(ZKL_KIND_DELETE, 0);
+	drain();
+}
+
+/* Returns the number of listings for suspects after a reconnect. */
+static int
+listings_after_reconnect(void)
+{
+	int			n = 0;
+
+	happen(ZKL_CLIENT_DISCONNECTED);
+	connect_again();
+	for (int i = 0; i < nrequests; i++)
+		n += requests[i].op != NULL && requests[i].op->kind == ZKL_KIND_LIST && strcmp(requests[i].path, "/zk/a") == 0;
+	return n;
+}
+
+static void
+test_lost_deletions(void)
+{
+	int			before;
+
+	begin();
+	release_one();
+	before = nrequests;
+	zk_suspects_send(zk, zkl_now());
+	CHECK_INT(nrequests, before, "a deletion costs no further request on its connection");
+	answer_all(ZKL_KIND_SET, -1);
+	zk->next_heartbeat = 0;
+	(void) zkl_zookeeper.run(zk);
+	answer_all(ZKL_KIND_SET, -1);
+	CHECK_INT(listings_after_reconnect(), 0, "nor on the next one, if a heartbeat has followed it");
+	release_one();
+	zk->next_tick = INT64_MAX;
+	CHECK_INT(listings_after_reconnect(), 1, "otherwise its node is looked for");
+	answer_all(ZKL_KIND_LIST, -1);
+	CHECK(zk->nsuspects + zk->ndormant == 0 && zk->survivor->no_grants_until == 0, "once, if it is gone");
+
+	for (int i = 0; i < zk->max_suspects / 2; i++)
+		zk_suspect_deleted(zk, "a", "uuid");
+	CHECK(zk->mark_wanted, "a heartbeat is sent early when deletions fill half of the table");
+	for (int i = 0; i < zk->max_suspects; i++)
+		zk_suspect_deleted(zk, "a", "uuid");
+	CHECK_INT(zk->ndormant, zk->max_suspects, "which does not grow");
+	end();
+}
+
+static void
+test_heartbeat_after_tick(void)
+{
+	ZklQuestion write = {.kind = ZKL_QUESTION_WRITE_NOTE, .place = 2, .name = "a", .note = {.kind = ZKL_NOTE_TICK, .version = 1, .len = 1}};
+
+	begin();
+	zkl_zookeeper.ask(zk, &write);
+	(void) zkl_zookeeper.run(zk);
+	answer_all(ZKL_KIND_SET, -1);
+	zk->next_heartbeat = zkl_now() + T;
+	answer(request_of(ZKL_KIND_BATCH, -1), ZKL_RC_OK);
+	(void) zkl_zookeeper.run(zk);
+	CHECK(request_of(ZKL_KIND_SET, -1) != NULL, "a heartbeat follows the record of a tick at once");
+	end();
+}
+
+static void
+test_version_hints(void)
+{
+	static const struct
+	{
+		int			minor;
+		int			patch;
+		const char *fault;
+	}			cases[] = {
+		{5, 10, "4785"}, {7, 2, "4785"}, {8, 4, "4785"}, {8, 5, NULL}, {9, 1, "4785"},
+		{9, 2, NULL}, {9, 3, "4925"}, {9, 4, NULL}, {10, 0, NULL}
+	};
+
+	for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++)
+	{
+		const char *hint = zk_version_hint(3, cases[i].minor, cases[i].patch);
+
+		CHECK(cases[i].fault == NULL ? hint == NULL : hint != NULL && strstr(hint, cases[i].fault) != NULL,
+			  "the hint for 3.%d.%d", cases[i].minor, cases[i].patch);
+	}
+}
+
 int
 main(void)
 {
+	test_lost_deletions();
+	test_heartbeat_after_tick();
+	test_version_hints();
 	test_timeout_never_rises();
 	test_lease_waits_for_held_nodes();
 	test_handover();

@@ -204,6 +204,26 @@ report_margin(int elevel, const Wait *wait, ZklTime now)
 			 errhint("Lower zklock.commit_margin, or raise zklock.session_timeout.")));
 }
 
+/* Returns for how long a granted request is still withheld, because the coordinator has lost writes. */
+static ZklTime
+withheld_for(const Wait *wait)
+{
+	ZklTime		until = wait->phase == ZKL_PHASE_HELD ? (ZklTime) pg_atomic_read_u64(&zkl_shared->no_grants_until) : 0;
+
+	return until != 0 ? until - zkl_now() : 0;
+}
+
+static void
+report_withheld(int elevel, const Wait *wait)
+{
+	ereport(elevel,
+			(errcode(ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
+			 errmsg("%s cannot be acquired yet, because %s has lost acknowledged writes",
+					zkl_lock_label(wait->name), zkl_coordinator_name()),
+			 errdetail("Another server may still rely on the lock. Locks are granted again in %ld ms.",
+					   (long) (Max(withheld_for(wait), 0) / 1000))));
+}
+
 static void
 raise_unavailable(Wait *wait)
 {
@@ -211,6 +231,8 @@ raise_unavailable(Wait *wait)
 	bool		has_lease = now < zkl_word_deadline(pg_atomic_read_u64(&zkl_shared->lease));
 
 	count_timeout(wait);
+	if (withheld_for(wait) > 0)
+		report_withheld(ERROR, wait);
 	if (margin_is_in_the_way(wait, now))
 		report_margin(ERROR, wait, now);
 
@@ -542,15 +564,19 @@ tell_trouble(Wait *wait, ZklTime now)
 {
 	bool		has_lease = now < zkl_word_deadline(pg_atomic_read_u64(&zkl_shared->lease));
 	bool		by_margin = wait->phase == ZKL_PHASE_HELD && margin_is_in_the_way(wait, now);
+	bool		by_loss = withheld_for(wait) > 0;
+	bool		is_well = has_lease && !by_margin && !by_loss;
 
-	if (has_lease && !by_margin)
+	if (is_well)
 		wait->told_trouble = false;
 	/* to a client that does not read, a message could take for ever */
-	if ((has_lease && !by_margin) || wait->told_trouble || now < wait->start + ZKL_MS(TROUBLE_AFTER_MS) ||
+	if (is_well || wait->told_trouble || now < wait->start + ZKL_MS(TROUBLE_AFTER_MS) ||
 		!zkl_client_can_hear(0))
 		return;
 	wait->told_trouble = true;
-	if (by_margin)
+	if (by_loss)
+		report_withheld(NOTICE, wait);
+	else if (by_margin)
 		report_margin(NOTICE, wait, now);
 	else
 		ereport(NOTICE,
@@ -574,7 +600,7 @@ zkl_wait_check(Wait *wait, ZklEntry *entry)
 	switch (wait->phase)
 	{
 		case ZKL_PHASE_HELD:
-			return grant_is_good(entry) ? WAIT_GRANTED : WAIT_ON;
+			return grant_is_good(entry) && withheld_for(wait) <= 0 ? WAIT_GRANTED : WAIT_ON;
 		case ZKL_PHASE_BUSY:
 			if (wait->try || wait->speculative)
 				return WAIT_TAKEN;

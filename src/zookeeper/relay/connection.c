@@ -70,8 +70,8 @@ is_end(ZklTlsResult result)
 }
 
 /* Read what has arrived, and add its length to "*done". */
-static ZklTlsResult
-read_some(ZklEndpoint *end, char *bytes, size_t size, size_t *done)
+ZklTlsResult
+zkl_endpoint_read(ZklEndpoint *end, char *bytes, size_t size, size_t *done)
 {
 	ZklTlsResult result;
 	ssize_t		rc;
@@ -90,8 +90,8 @@ read_some(ZklEndpoint *end, char *bytes, size_t size, size_t *done)
 }
 
 /* Write what the socket takes, and add its length to "*done". */
-static ZklTlsResult
-write_some(ZklEndpoint *end, const char *bytes, size_t len, size_t *done)
+ZklTlsResult
+zkl_endpoint_write(ZklEndpoint *end, const char *bytes, size_t len, size_t *done)
 {
 	ZklTlsResult result;
 	ssize_t		rc;
@@ -183,7 +183,7 @@ receive_all(void *arg, ZklSide from, void *bytes, size_t len)
 	ZklConnection *connection = arg;
 
 	for (size_t done = 0; done < len;)
-		if (!proceed(connection, from, read_some(&connection->ends[from], (char *) bytes + done, len - done, &done)))
+		if (!proceed(connection, from, zkl_endpoint_read(&connection->ends[from], (char *) bytes + done, len - done, &done)))
 			return false;
 	return true;
 }
@@ -196,7 +196,7 @@ send_all(void *arg, ZklSide to, const void *bytes, size_t len)
 
 	for (size_t done = 0; done < len;)
 	{
-		ZklTlsResult result = write_some(end, (const char *) bytes + done, len - done, &done);
+		ZklTlsResult result = zkl_endpoint_write(end, (const char *) bytes + done, len - done, &done);
 		char		byte;
 
 		/*
@@ -204,7 +204,7 @@ send_all(void *arg, ZklSide to, const void *bytes, size_t len)
 		 * client has finished the handshake. Its alert may still be unread.
 		 */
 		if (result == ZKL_TLS_BROKEN)
-			(void) read_some(end, &byte, 1, &done);
+			(void) zkl_endpoint_read(end, &byte, 1, &done);
 		if (!proceed(connection, to, result))
 			return false;
 	}
@@ -399,7 +399,7 @@ refill(Stream *stream, ZklEndpoint *from)
 
 	do
 	{
-		stream->last_read = read_some(from, stream->bytes + stream->len, BUFFER_SIZE - stream->len, &stream->len);
+		stream->last_read = zkl_endpoint_read(from, stream->bytes + stream->len, BUFFER_SIZE - stream->len, &stream->len);
 
 		/* A short read has emptied a plain socket. OpenSSL may hold more. */
 		if (stream->last_read == ZKL_TLS_OK && from->tls == NULL && stream->len < BUFFER_SIZE)
@@ -417,7 +417,7 @@ advance(ZklConnection *connection, Stream *stream)
 	if (stream->sent == stream->ready)
 		refill(stream, &connection->ends[stream->from]);
 	while (result == ZKL_TLS_OK && stream->sent < stream->ready)
-		result = write_some(&connection->ends[stream->to], stream->bytes + stream->sent, stream->ready - stream->sent,
+		result = zkl_endpoint_write(&connection->ends[stream->to], stream->bytes + stream->sent, stream->ready - stream->sent,
 							&stream->sent);
 	stream->awaited_side = result == ZKL_TLS_OK ? stream->from : stream->to;
 	if (result == ZKL_TLS_OK)
@@ -461,7 +461,7 @@ await_end_of_session(ZklEndpoint *server, char *scratch)
 	for (ZklTime left = CLOSE_PATIENCE; left > 0; left = until - zkl_now())
 	{
 		size_t		ignored = 0;
-		ZklTlsResult result = read_some(server, scratch, BUFFER_SIZE, &ignored);
+		ZklTlsResult result = zkl_endpoint_read(server, scratch, BUFFER_SIZE, &ignored);
 		struct pollfd fd = {server->fd, event_for(result), 0};
 
 		if (is_end(result))

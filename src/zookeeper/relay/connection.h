@@ -50,6 +50,10 @@ typedef struct ZklConnection
 	ZklToken	token;
 } ZklConnection;
 
+/* Transfers that do not block. Any thread may use them. */
+extern ZklTlsResult zkl_endpoint_read(ZklEndpoint *end, char *bytes, size_t size, size_t *done);
+extern ZklTlsResult zkl_endpoint_write(ZklEndpoint *end, const char *bytes, size_t len, size_t *done);
+
 /* Take over an accepted socket of the library. zkl_connection_close() must follow. */
 extern void zkl_connection_begin(ZklConnection *connection, int fd, const ZklRelayServer *server);
 

@@ -23,7 +23,6 @@
 #include "common/resolve.h"
 #include "common/thread.h"
 #include "zookeeper/relay/addresses.h"
-#include "zookeeper/relay/connection.h"
 #include "zookeeper/relay/tickets.h"
 
 /* After a wrong certificate or wrong credentials, that server is not tried for this long. */
@@ -331,6 +330,18 @@ zkl_relay_server(ZklRelay *relay, char *buf, size_t size)
 	server = &relay->candidates[relay->current].server;
 	pthread_mutex_unlock(&relay->mutex);
 	snprintf(buf, size, strchr(server->address, ':') != NULL ? "[%s]:%s" : "%s:%s", server->address, server->port);
+}
+
+bool
+zkl_relay_find_server(const char *servers, const ZklHostPort *address, ZklRelayServer *server)
+{
+	do
+	{
+		servers = read_server(servers, server);
+		if (strcmp(server->address, address->host) == 0 && strcmp(server->port, address->port) == 0)
+			return true;
+	} while (*servers++ == ',');
+	return false;
 }
 
 bool

@@ -32,6 +32,7 @@
 
 #include "common/sasl.h"
 #include "tls/tls.h"
+#include "zookeeper/relay/connection.h"
 #include "zookeeper/relay/failure.h"
 
 typedef struct ZklRelay ZklRelay;
@@ -62,6 +63,9 @@ extern char *zkl_relay_hosts(const ZklRelay *relay, const char *chroot);
 
 /* Write the address and port of the server of the latest connection. */
 extern void zkl_relay_server(ZklRelay *relay, char *buf, size_t size);
+
+/* Find a numeric address in a list like that of ZklRelayTarget. Returns false if it is not there. */
+extern bool zkl_relay_find_server(const char *servers, const ZklHostPort *address, ZklRelayServer *server);
 
 /* Get a failure that was not reported yet. Returns false if there is none. */
 extern bool zkl_relay_next_failure(ZklRelay *relay, ZklFailure *failure);

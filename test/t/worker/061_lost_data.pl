@@ -1,6 +1,7 @@
 # A coordinator that lost its data, or has older ones: emptied, restored from a backup that
 # has the ZooKeeper session in it, restarted node by node. One node and three, under load,
-# and nobody touches PostgreSQL: locks are served again within twice the timeout.
+# and nobody touches PostgreSQL: locks are served again within twice the timeout. After ZooKeeper has
+# lost data, the worker grants nothing for one timeout more.
 #
 # This file runs alone: it checks that limit.
 
@@ -17,14 +18,16 @@ my $timeout = 4;
 sub served
 {
 	my ($node) = @_;
-	return poll_until(sub { $node->psql('postgres', q{SELECT zk_lock_try_acquire('served')}, on_error_die => 0) == 0 }, 3 * $timeout);
+	return poll_until(sub { $node->psql('postgres', q{SELECT zk_lock_try_acquire('served')}, on_error_die => 0) == 0 }, 4 * $timeout);
 }
 
 sub in_time
 {
-	my ($node, $what) = @_;
+	my ($node, $what, $has_lost) = @_;
+	my $timeouts = $has_lost && !on_etcd() ? 3 : 2;
 	my $took = served($node);
-	ok(defined $took && $took < 2 * $timeout, "$what: served again within twice the timeout") or diag $took // 'never';
+	ok(defined $took && $took < $timeouts * $timeout, "$what: served again within $timeouts timeouts") or diag $took // 'never';
+	like(sql($node, 'SELECT trouble FROM zk_session'), qr/lost acknowledged writes/, "$what: the loss is reported") if $timeouts == 3;
 	return;
 }
 
@@ -53,7 +56,7 @@ foreach my $nodes (1, 3)
 	$zk->kill_all;
 	$zk->restore_node($_) foreach $zk->all;
 	restart($zk);
-	in_time($node, "$what, restored from a backup");
+	in_time($node, "$what, restored from a backup", 1);
 	like($holder->query(q{SELECT zk_lock_acquire('kept')}), qr/ERROR:  ZK001/, "$what, restored: the locks of before are lost");
 	ok(defined poll_until(sub { contenders($zk, 'given back') == 0 }, 2 * $timeout), "$what, restored: a node of the backup that is nobody's is gone");
 	is(scalar(() = log_since($node, $offset) =~ / ended, \d+ held locks are lost/g), 1, "$what, restored: one line says so");
@@ -65,7 +68,7 @@ foreach my $nodes (1, 3)
 	$zk->kill_all;
 	$zk->empty_node($_) foreach $zk->all;
 	restart($zk);
-	in_time($node, "$what, emptied");
+	in_time($node, "$what, emptied", 1);
 	is($holder->query(q{SELECT zk_lock_is_held('x')}), 'f', "$what, emptied: the lock of before is lost");
 	cmp_ok(scalar(() = log_since($node, $offset) =~ /reinitializing the client library/g), '<=', 1, "$what, emptied: no storm of handles");
 	unlike(log_since($node, $offset), qr/Too many open files/, "$what, emptied: nor a line of what the worker does to get rid of one");

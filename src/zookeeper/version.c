@@ -1,0 +1,164 @@
+/*-------------------------------------------------------------------------
+ *
+ * version.c
+ *	  The version of the connected node, and a hint if it can lose acknowledged writes.
+ *
+ * The client protocol has no version, but a node answers the command "srvr" on a connection of its
+ * own. The worker sends it once a new connection has acknowledged a heartbeat, with TLS if the
+ * session uses that. Nothing here blocks: ensemble.c polls while a query runs.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include <errno.h>
+#include <netdb.h>
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "common/probe.h"
+#include "zookeeper/internal.h"
+
+#define COMMAND			"srvr"
+#define QUERY_TIMEOUT	ZKL_MS(5000)
+
+/* A node that gave no version is not queried again for this long. */
+#define SILENT_PERIOD	ZKL_MS(3600 * 1000)
+
+#define ADVICE	" A lock can then have two holders, and a finished tick can run again. Use 3.9.4 or later, or 3.8.5 or later in the 3.8 series."
+
+/* Returns NULL for a version without a known fault. doc/zookeeper.md has the same table. */
+const char *
+zk_version_hint(int major, int minor, int patch)
+{
+	if (major == 3 && (minor < 8 || (minor == 8 && patch < 5) || (minor == 9 && patch < 2)))
+		return "An ensemble of this version can lose acknowledged writes in an election (ZOOKEEPER-4785)." ADVICE;
+	if (major == 3 && minor == 9 && patch == 3)
+		return "An ensemble of this version can lose acknowledged writes in an election (ZOOKEEPER-4925)." ADVICE;
+	return NULL;
+}
+
+/* Returns the record of the connected node. A new one replaces the oldest. */
+static NodeVersion *
+record_of_server(Zk *zk)
+{
+	VersionQuery *query = &zk->version_query;
+	uint64_t	hash = zk_path_hash(zk->server);
+	NodeVersion *node;
+
+	for (int i = 0; i < KNOWN_NODES; i++)
+		if (query->nodes[i].hash == hash)
+			return &query->nodes[i];
+	node = &query->nodes[query->nadded++ % KNOWN_NODES];
+	memset(node, 0, sizeof(*node));
+	node->hash = hash;
+	return node;
+}
+
+/* Returns the version of the connected node, or "". */
+const char *
+zk_version_of_server(Zk *zk)
+{
+	return zk->link == LINK_CONNECTED ? record_of_server(zk)->version : "";
+}
+
+/* Close the connection, and record its reply. Each version is logged once. */
+static void
+end_query(Zk *zk, ZklTime now)
+{
+	VersionQuery *query = &zk->version_query;
+	NodeVersion *node = query->node;
+	char		version[ZKL_VERSION_SIZE] = "";
+	char		message[128];
+	bool		is_new = true;
+	int			major = 0;
+	int			minor = 0;
+	int			patch = 0;
+
+	zkl_tls_free(query->end.tls);
+	if (query->end.fd >= 0)
+		close(query->end.fd);
+	query->node = NULL;
+	/* A node that has closed the session's connection too is down, and not silent. */
+	if (zk->link != LINK_CONNECTED || zk->connection != query->connection)
+		return;
+	if (sscanf(query->reply, "Zookeeper version: %4d.%4d.%4d", &major, &minor, &patch) == 3)
+		snprintf(version, sizeof(version), "%d.%d.%d", major, minor, patch);
+	else
+		node->silent_until = now + SILENT_PERIOD;
+	for (int i = 0; i < KNOWN_NODES; i++)
+		is_new &= strcmp(query->nodes[i].version, version) != 0;
+	memcpy(node->version, version, sizeof(version));
+	snprintf(message, sizeof(message), "zklock: ZooKeeper %s at %s", version, zk->server);
+	if (is_new && version[0] != '\0')
+		zk->target.host->log(ZKL_LOG_LOG, message, NULL, zk_version_hint(major, minor, patch));
+}
+
+/* Begin to connect to the node of the session. Returns false on failure. */
+static bool
+start_query(Zk *zk)
+{
+	ZklEndpoint *end = &zk->version_query.end;
+	struct addrinfo hints = {.ai_flags = AI_NUMERICHOST | AI_NUMERICSERV, .ai_socktype = SOCK_STREAM};
+	struct addrinfo *address;
+	ZklHostPort peer;
+	ZklRelayServer server;
+	char		error[ZKL_TLS_TEXT_SIZE];
+	int			on = 1;
+	bool		started;
+
+	zkl_hosts_member(zk->server, 0, &peer);
+	if (getaddrinfo(peer.host, peer.port, &hints, &address) != 0)
+		return false;
+	end->fd = socket(address->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+	started = end->fd >= 0 && setsockopt(end->fd, SOL_SOCKET, ZKL_PROBE_SOCKET_MARK, &on, sizeof(on)) == 0 &&
+		(connect(end->fd, address->ai_addr, address->ai_addrlen) == 0 || errno == EINPROGRESS);
+	freeaddrinfo(address);
+	if (!started || !zk->security.tls)
+		return started;
+	if (zkl_relay_find_server(zk->client_addresses, &peer, &server))
+		end->tls = zkl_tls_new(end->fd, ZKL_COORDINATOR_ZOOKEEPER, server.name, &zk->security.in_use, error, sizeof(error));
+	return end->tls != NULL;
+}
+
+/* Transfer what the socket allows. Returns true while more of the reply may arrive. */
+static bool
+continue_query(VersionQuery *query)
+{
+	ZklTlsResult result = query->end.tls != NULL && query->sent == 0 ? zkl_tls_handshake(query->end.tls) : ZKL_TLS_OK;
+
+	while (result == ZKL_TLS_OK && query->sent < strlen(COMMAND))
+		result = zkl_endpoint_write(&query->end, &COMMAND[query->sent], strlen(COMMAND) - query->sent, &query->sent);
+	while (result == ZKL_TLS_OK && query->received < sizeof(query->reply) - 1)
+		result = zkl_endpoint_read(&query->end, query->reply + query->received, sizeof(query->reply) - 1 - query->received,
+								   &query->received);
+	return result == ZKL_TLS_WAIT_READ || result == ZKL_TLS_WAIT_WRITE;
+}
+
+/* Query the node of a new connection, or continue to. */
+void
+zk_version_advance(Zk *zk, ZklTime now)
+{
+	VersionQuery *query = &zk->version_query;
+
+	if (query->node != NULL)
+	{
+		if (!continue_query(query) || now >= query->until)
+			end_query(zk, now);
+		return;
+	}
+	if (!zk_is_ready(zk) || zk->handshakes != 0 || query->connection == zk->connection || zk->server[0] == '\0')
+		return;
+	query->connection = zk->connection;
+	if (now < record_of_server(zk)->silent_until)
+		return;
+	query->node = record_of_server(zk);
+	query->until = now + QUERY_TIMEOUT;
+	query->end.fd = -1;
+	query->end.tls = NULL;
+	query->sent = query->received = 0;
+	memset(query->reply, 0, sizeof(query->reply));
+	if (!start_query(zk))
+		end_query(zk, now);
+}
