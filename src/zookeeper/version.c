@@ -80,7 +80,11 @@ end_query(Zk *zk, ZklTime now)
 	if (query->end.fd >= 0)
 		close(query->end.fd);
 	query->node = NULL;
-	/* A node that has closed the session's connection too is down, and not silent. */
+
+	/*
+	 * A node that has closed the session's connection too is down, and not
+	 * silent.
+	 */
 	if (zk->link != LINK_CONNECTED || zk->connection != query->connection)
 		return;
 	if (sscanf(query->reply, "Zookeeper version: %4d.%4d.%4d", &major, &minor, &patch) == 3)

@@ -418,7 +418,7 @@ advance(ZklConnection *connection, Stream *stream)
 		refill(stream, &connection->ends[stream->from]);
 	while (result == ZKL_TLS_OK && stream->sent < stream->ready)
 		result = zkl_endpoint_write(&connection->ends[stream->to], stream->bytes + stream->sent, stream->ready - stream->sent,
-							&stream->sent);
+									&stream->sent);
 	stream->awaited_side = result == ZKL_TLS_OK ? stream->from : stream->to;
 	if (result == ZKL_TLS_OK)
 		result = stream->last_read;
