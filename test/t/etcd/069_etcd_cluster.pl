@@ -12,9 +12,9 @@ use IO::Select;
 use IPC::Run ();
 use POSIX ();
 use ZkProcess qw(poll process_state);
-BEGIN { require ZkTest if ($ENV{ZKLOCK_COORDINATOR} // '') eq 'etcd'; }
+use ZkTest qw(etcd_only);
 
-plan skip_all => EtcdCluster::missing() if EtcdCluster::missing();
+etcd_only("the tests' own etcd");
 
 my $etcd = EtcdCluster->new(nodes => 3, proxy => 1, quorum_proxy => 1, fsync => 1)->start;
 my @pids = map { $etcd->pid($_) } $etcd->all;
@@ -55,10 +55,8 @@ note 'etcd ' . EtcdCluster::version();
 	ok($etcd->hold('/zklock/job//LEASE')->release, 'release: it was held');
 }
 
-# What ZkTest makes of them, in a run for etcd: two contenders of a server, and one of somebody else.
-SKIP:
+# What ZkTest makes of them: two contenders of a server, and one of somebody else.
 {
-	skip 'a run for ZooKeeper', 13 unless ($ENV{ZKLOCK_COORDINATOR} // '') eq 'etcd';
 	my $lease = $etcd->grant(60);
 	my $incarnation = '0123456789abcdef';
 	my $directory = ZkTest::lock_directory('looked/at');
