@@ -19,7 +19,9 @@ HEADERS = $(shell find $(SRC) -name '*.h') $(wildcard *.h)
 CC = gcc
 WARNINGS = -Wall -Wextra -Wshadow -Wstrict-prototypes -Werror
 SANITIZE = -fsanitize=address,undefined -fno-sanitize-recover=all
-UNIT_CFLAGS = -std=gnu11 -D_GNU_SOURCE -g -O1 $(WARNINGS) $(SANITIZE) -I$(SRC) -I..
+# test/run sets -g1, which compiles faster and still gives the sanitizers their line numbers.
+DEBUG_INFO = -g
+UNIT_CFLAGS = -std=gnu11 -D_GNU_SOURCE $(DEBUG_INFO) -O1 $(WARNINGS) $(SANITIZE) -I$(SRC) -I..
 
 FUZZ_CC = clang-14
 FUZZ_SECONDS = 60
@@ -32,17 +34,21 @@ all: $(TESTS)
 check: $(TESTS)
 	prove -v --exec '' $(TESTS)
 
-# The parts are compiled once, except those that some tests compile with a flag of their own.
-BREAKABLE = $(SRC)/common/cycle.c $(SRC)/etcd/lease.c
-LINKED = $(BREAKABLE) $(patsubst $(SRC)/%.c,$(BUILD)/parts/%.o,$(filter-out $(BREAKABLE),$(PARTS)))
+# The parts are compiled once. A test that depends on an object in breakable/ links it instead of the one in parts/.
+LINKED = $(PARTS:$(SRC)/%.c=$(BUILD)/parts/%.o)
+REPLACED = $(patsubst $(BUILD)/breakable/%,$(BUILD)/parts/%,$(filter $(BUILD)/breakable/%,$^))
 .SECONDARY:
 
 $(BUILD)/parts/%.o: $(SRC)/%.c $(HEADERS) Makefile
 	@mkdir -p $(@D)
 	$(CC) $(filter-out %_BREAKABLE,$(UNIT_CFLAGS)) -c -o $@ $<
 
+$(BUILD)/breakable/%.o: $(SRC)/%.c $(HEADERS) Makefile
+	@mkdir -p $(@D)
+	$(CC) $(UNIT_CFLAGS) -DZKL_CYCLE_BREAKABLE -DZKL_ETCD_LEASE_BREAKABLE -c -o $@ $<
+
 $(BUILD)/test_%: test_%.c $(LINKED) $(HEADERS) Makefile | $(BUILD)
-	$(CC) $(UNIT_CFLAGS) -o $@ $(filter %.c %.o,$^)
+	$(CC) $(UNIT_CFLAGS) -o $@ $(filter-out $(REPLACED),$(filter %.c %.o,$^))
 
 $(BUILD)/test_queue: sim_queue.c
 $(BUILD)/test_near_miss: $(SRC)/common/near_miss.c
@@ -54,11 +60,13 @@ $(BUILD)/fuzz_jobs: $(JOB)
 
 # The explorer needs speed, so it has no sanitizers.
 $(BUILD)/test_job_explorer: test_job_explorer.c sim_job.c $(JOB) $(SRC)/common/nodedata.c $(SRC)/common/ticks.c $(HEADERS) Makefile | $(BUILD)
-	$(CC) -std=gnu11 -D_GNU_SOURCE -g -O2 $(WARNINGS) -I$(SRC) -o $@ $(filter %.c,$^)
+	$(CC) -std=gnu11 -D_GNU_SOURCE $(DEBUG_INFO) -O2 $(WARNINGS) -I$(SRC) -o $@ $(filter %.c,$^)
 
 # With parts that can be taken out.
 $(BUILD)/test_etcd_%: UNIT_CFLAGS += -DZKL_ETCD_LEASE_BREAKABLE
+$(filter $(BUILD)/test_etcd_%,$(TESTS)): $(BUILD)/breakable/etcd/lease.o
 $(BUILD)/test_cycle: UNIT_CFLAGS += -DZKL_CYCLE_BREAKABLE
+$(BUILD)/test_cycle: $(BUILD)/breakable/common/cycle.o
 $(BUILD)/test_etcd_lease: sim_etcd.c
 
 CONFORMANCE = $(addprefix ../conformance/,drive.c fake.c order.c)
@@ -99,7 +107,7 @@ $(BUILD)/test_worker: FILES = $(WORKER)
 $(BUILD)/test_deadlock: FILES = $(WORKER) $(BACKEND)
 BACKEND = $(addprefix $(SRC)/,backend/deadlock/deadlock.c backend/inquire.c common/cycle.c)
 $(BUILD)/test_worker $(BUILD)/test_deadlock: $(BUILD)/%: %.c $(WORKER) $(BACKEND) $(CONFORMANCE) $(HEADERS) Makefile | $(BUILD)
-	$(CC) -std=gnu11 -g -O1 -Wall -Werror $(SANITIZE) -D_GNU_SOURCE -I$(SRC) -I.. -I../conformance \
+	$(CC) -std=gnu11 $(DEBUG_INFO) -O1 -Wall -Werror $(SANITIZE) -D_GNU_SOURCE -I$(SRC) -I.. -I../conformance \
 		-I$(PG_INCLUDE) -I$(shell $(PG_CONFIG) --pkgincludedir)/internal -o $@ $< ../conformance/fake.c $(FILES)
 
 $(BUILD)/fuzz_%: fuzz_%.c $(PARTS) $(HEADERS) Makefile | $(BUILD)
