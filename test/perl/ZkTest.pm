@@ -28,6 +28,7 @@ use Carp;
 use Exporter 'import';
 use File::Find qw(find);
 use IPC::Run ();
+use List::Util qw(uniq);
 use Time::HiRes qw(time sleep);
 
 use PostgreSQL::Test::Cluster;
@@ -36,17 +37,23 @@ use Test::More ();
 use EtcdCluster;
 use ZkEnsemble;
 use ZkProcess qw(process_state);
+use ZkQuery qw(query_directly);
 
-our @EXPORT = qw(coordinator on_etcd zookeeper_only etcd_only $coordinator zk_server wait_for_lease wait_for_full_lease worker_of debug_worker postmaster_of processes_of shut_out move_to poll_until
+our @EXPORT = qw(coordinator on_etcd zookeeper_only etcd_only $coordinator zk_server wait_for_lease wait_for_full_lease worker_of debug_worker postmaster_of processes_of shut_out move_to roles_of poll_until
   files_below shared_library instrumented begin_load end_load zk_pair_without_standby
   contenders queue in_mode hold_lock session_of expire_session heartbeats lock_directory lose wait_for_loss nodes_become nodes_left members
-  sql rows log_since timed_query waits_behind_others process_state ever_faster_than ROOT BEFORE_RECHECK);
+  sql rows log_since lease_ran_short timed_query waits_behind_others process_state ever_faster_than ROOT BEFORE_RECHECK
+  SURVIVAL_ATTEMPTS);
 
 use constant ROOT => '/zklock';
 
 # The timeout of a wait that must end by a notification. The worker also checks each queue every 15 s,
 # which would hide a lost notification from a longer wait.
 use constant BEFORE_RECHECK => 10;
+
+# How often a test causes a fault that must not cost the lock, if the lease runs short meanwhile. See the
+# rule for time in test/README.
+use constant SURVIVAL_ATTEMPTS => 8;
 
 # A contender of ours: on ZooKeeper what Curator writes for an InterProcessMutex.
 my $uuid = qr/[0-9a-f]{8}-(?:[0-9a-f]{4}-){3}[0-9a-f]{12}/;
@@ -110,7 +117,7 @@ log_error_verbosity = verbose
 $conf
 END
 	$node->start;
-	$node->safe_psql('postgres', 'CREATE EXTENSION zklock');
+	sql($node, 'CREATE EXTENSION zklock');
 	wait_for_lease($node);
 	return $node;
 }
@@ -140,9 +147,9 @@ sub wait_for_lease
 	my $error = '';
 	poll_until(
 		sub {
-			my $code = $node->psql('postgres', "SELECT zk_lock_try_acquire('$name') IS NOT NULL",
-				stderr => \$error, on_error_die => 0);
-			return $code == 0;
+			my $answer = eval { sql($node, "SELECT zk_lock_try_acquire('$name') IS NOT NULL") };
+			$error = $@;
+			return defined $answer;
 		},
 		$timeout) // croak "server " . $node->name . " got no lease: $error";
 	return;
@@ -151,7 +158,7 @@ sub wait_for_lease
 sub worker_of
 {
 	my ($node) = @_;
-	return $node->safe_psql('postgres', q{SELECT pid FROM pg_stat_activity WHERE backend_type = 'zklock worker'});
+	return sql($node, q{SELECT pid FROM pg_stat_activity WHERE backend_type = 'zklock worker'});
 }
 
 # debug_worker($node, @commands): run gdb commands in the server's worker, and return gdb's output.
@@ -221,6 +228,20 @@ sub shut_out
 	return;
 }
 
+# Return the leader of the coordinator, and then its followers. A busy node can miss one question about its role.
+sub roles_of
+{
+	my ($zk) = @_;
+	my @nodes;
+	poll_until(
+		sub {
+			my $leader = $zk->leader;
+			@nodes = ($leader, $zk->followers);
+			return defined $leader && uniq(@nodes) == $zk->up;
+		}) // croak 'the coordinator has no leader, or a node does not follow';
+	return @nodes;
+}
+
 # Make the servers' workers talk to node $zk_node of the coordinator, by refusing the others for a
 # moment.
 sub move_to
@@ -251,7 +272,7 @@ sub wait_for_full_lease
 	wait_for_lease($node);
 	poll_until(
 		sub {
-			$node->safe_psql('postgres', <<"END") eq 't';
+			sql($node, <<"END") eq 't';
 SELECT lease_left > session_timeout - $margin - interval '0.2 s'
 FROM zk_session
 END
@@ -437,11 +458,12 @@ sub members
 	return join ' ', grep { $_ =~ $of } $zk->ls(ROOT . '/.zklock');
 }
 
-# sql($node, $query, $database): the answer, as safe_psql gives it.
+# sql($node, $query, $database): the answer, as safe_psql gives it. A single statement needs no psql; see ZkQuery.
 sub sql
 {
 	my ($node, $query, $database) = @_;
-	return $node->safe_psql($database // 'postgres', $query);
+	$database //= 'postgres';
+	return query_directly($node, $database, $query) // $node->safe_psql($database, $query);
 }
 
 # rows($node, $what): how many rows of table work there are with that what, which most tests
@@ -458,6 +480,13 @@ sub log_since
 {
 	my ($node, $offset) = @_;
 	return PostgreSQL::Test::Utils::slurp_file($node->logfile, $offset);
+}
+
+# Return whether, after that position in its log, the server's lease has lapsed or was too short for a commit.
+sub lease_ran_short
+{
+	my ($node, $offset) = @_;
+	return log_since($node, $offset) =~ /lease (?:lapsed|ran out|had run out)|too little to commit/ ? 1 : 0;
 }
 
 # timed_query($node, $query): the answer, with error messages and their codes, and the seconds that

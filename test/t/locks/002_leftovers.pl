@@ -54,7 +54,7 @@ my @holders = (
 	[ 'disconnect', 'SELECT zk_lock_acquire(%s)', sub { $_[0]->quit } ],
 	[ 'death of the client', 'SELECT zk_lock_acquire(%s)', sub { $_[0]->kill_client } ],
 	[ 'pg_terminate_backend', 'SELECT zk_lock_acquire(%s)',
-		sub { $node->safe_psql('postgres', 'SELECT pg_terminate_backend(' . $_[0]->backend . ')') } ],
+		sub { sql($node, 'SELECT pg_terminate_backend(' . $_[0]->backend . ')') } ],
 );
 
 sub end_holder
@@ -81,10 +81,10 @@ foreach my $case (@holders)
 # The waiter's node has to be seen before its timeout is over.
 my @waiters = (
 	[ 'pg_cancel_backend', '',
-		sub { $node->safe_psql('postgres', 'SELECT pg_cancel_backend(' . $_[0]->backend . ')') },
+		sub { sql($node, 'SELECT pg_cancel_backend(' . $_[0]->backend . ')') },
 		qr/57014/ ],
 	[ 'pg_terminate_backend of a waiter', '',
-		sub { $node->safe_psql('postgres', 'SELECT pg_terminate_backend(' . $_[0]->backend . ')') },
+		sub { sql($node, 'SELECT pg_terminate_backend(' . $_[0]->backend . ')') },
 		qr/57P01/ ],
 	[ 'statement_timeout of a waiter', 'SET statement_timeout = 1500;', sub { }, qr/57014/ ],
 	[ 'lock_timeout', 'SET lock_timeout = 1500;', sub { }, qr/55P03/ ],
@@ -166,7 +166,7 @@ like($waiter->wait, qr/^\d+$/, 'the waiter gets the lock when the holder goes');
 	  : qr/_c_[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}-lock-\d{10}/;
 	like($listed->(), qr/\A\n*$node_name\n+$node_name\n+\z/, 'the shell: two nodes and nothing else');
 	$second->kill_client;
-	$node->safe_psql('postgres', 'SELECT pg_terminate_backend(' . $second->backend . ')');
+	sql($node, 'SELECT pg_terminate_backend(' . $second->backend . ')');
 	$waiter->quit;
 	ok(defined nodes_become($zk, $lock, 0, BEFORE_RECHECK), 'both gone');
 	is($listed->(), '', 'the shell: nothing');

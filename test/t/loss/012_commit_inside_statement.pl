@@ -15,7 +15,7 @@ my $zk = coordinator(tick => 500, proxy => 1)->start;
 my $node_a = zk_server('a', $zk, conf => "zklock.session_timeout = 4s\nmax_connections = 100");
 my $node_b = zk_server('b', $zk, hosts => $zk->direct_hosts(1));
 my $library = shared_library('gate');
-$node_a->safe_psql('postgres', <<"END");
+sql($node_a, <<"END");
 CREATE FUNCTION gate_wait(int, int) RETURNS boolean LANGUAGE c AS '$library';
 CREATE TABLE work (what text);
 CREATE TABLE other (x int);
@@ -46,7 +46,7 @@ BEGIN
 	COMMIT;
 END \$\$;
 END
-$node_a->safe_psql('postgres', "CREATE TABLE t$_ (x int PRIMARY KEY); INSERT INTO t$_ SELECT generate_series(1, 100); CREATE INDEX i$_ ON t$_ (x)")
+sql($node_a, "CREATE TABLE t$_ (x int PRIMARY KEY); INSERT INTO t$_ SELECT generate_series(1, 100); CREATE INDEX i$_ ON t$_ (x)")
   foreach 1 .. 9;
 
 my $gate = ZkTest::Session->new($node_a);
@@ -84,7 +84,7 @@ foreach my $case (@cases)
 	$run->{holder}->query("SELECT zk_lock_acquire('$what')");
 	$run->{holder}->send($statement);
 	poll_until(sub {
-		$node_a->safe_psql('postgres', 'SELECT count(*) FROM pg_stat_activity WHERE wait_event_type IN (\'Lock\', \'Extension\') AND pid = ' . $run->{holder}->backend) }) // die "$what: does not wait";
+		sql($node_a, 'SELECT count(*) FROM pg_stat_activity WHERE wait_event_type IN (\'Lock\', \'Extension\') AND pid = ' . $run->{holder}->backend) }) // die "$what: does not wait";
 	$run->{waiter} = ZkTest::Session->new($node_b);
 	$run->{waiter}->send("SELECT zk_lock_acquire('$what')");
 	poll_until(sub { contenders($zk, $what) == 2 }) // die "$what: nobody waits";
@@ -114,8 +114,8 @@ foreach my $run (@runs)
 	$run->{holder}->quit;
 	$run->{waiter}->quit;
 }
-is($node_a->safe_psql('postgres', q{SELECT count(*) FROM pg_largeobject_metadata}), 0, 'no large object was made');
-is($node_a->safe_psql('postgres', q{SELECT count(*) FROM work}), 0, 'no row was written');
+is(sql($node_a, q{SELECT count(*) FROM pg_largeobject_metadata}), 0, 'no large object was made');
+is(sql($node_a, q{SELECT count(*) FROM work}), 0, 'no row was written');
 $zk->proxy(1, 'pass');
 wait_for_lease($node_a);
 
@@ -143,7 +143,7 @@ BEGIN
 	END LOOP;
 END $$
 END
-	is($node_a->safe_psql('postgres', q{SELECT count(*) FROM work WHERE what = 'loop'}), 3, 'commits each');
+	is(sql($node_a, q{SELECT count(*) FROM work WHERE what = 'loop'}), 3, 'commits each');
 	$holder->quit;
 }
 
@@ -153,19 +153,19 @@ END
 	my $holder = ZkTest::Session->new($node_a);
 	$holder->query(q{SELECT zk_lock_acquire('recovered')});
 	$holder->send('CALL simple_expression(' . $shut->backend . ')');
-	poll_until(sub { $node_a->safe_psql('postgres', "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Extension' AND pid = " . $holder->backend) })
+	poll_until(sub { sql($node_a, "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Extension' AND pid = " . $holder->backend) })
 	  // die 'does not wait';
 	kill 'STOP', $holder->backend;
-	my $lapses = $node_a->safe_psql('postgres', 'SELECT lapses FROM zk_session');
+	my $lapses = sql($node_a, 'SELECT lapses FROM zk_session');
 	$zk->kill_all;
-	poll_until(sub { $node_a->safe_psql('postgres', q{SELECT lease_left = '0' FROM zk_session}) eq 't' }) // die 'no lapse';
+	poll_until(sub { sql($node_a, q{SELECT lease_left = '0' FROM zk_session}) eq 't' }) // die 'no lapse';
 	$zk->start_all;
 	wait_for_lease($node_a);
-	is($node_a->safe_psql('postgres', 'SELECT lapses FROM zk_session') - $lapses, 1, 'the lease lapsed and came back');
+	is(sql($node_a, 'SELECT lapses FROM zk_session') - $lapses, 1, 'the lease lapsed and came back');
 	$shut->quit;
 	kill 'CONT', $holder->backend;
 	like($holder->wait // '', qr/ERROR:  ZK001: /, 'stopped meanwhile: the statement fails all the same');
-	is($node_a->safe_psql('postgres', q{SELECT count(*) FROM pg_largeobject_metadata}), 0, 'and made nothing');
+	is(sql($node_a, q{SELECT count(*) FROM pg_largeobject_metadata}), 0, 'and made nothing');
 	$holder->quit;
 }
 

@@ -10,12 +10,12 @@ use PostgreSQL::Test::Utils;
 use ZkTest;
 
 my ($zk, $node_a, $node_b) = zk_pair_without_standby();
-$node_a->safe_psql('postgres', 'CREATE TABLE work (what text)');
+sql($node_a, 'CREATE TABLE work (what text)');
 
 sub waits_for
 {
 	my ($session, $event) = @_;
-	poll_until(sub { $node_a->safe_psql('postgres', "SELECT count(*) FROM pg_stat_activity WHERE wait_event = '$event' AND pid = " . $session->backend) })
+	poll_until(sub { sql($node_a, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = '$event' AND pid = " . $session->backend) })
 	  // die "does not wait for $event";
 	return;
 }
@@ -36,11 +36,11 @@ foreach my $revoked (0, 1)
 	cmp_ok(time - $start, '>=', 4, 'waiting for a standby: not before the session timeout');
 	ok(!$next->answered, 'waiting for a standby: nobody has the lock');
 	ok(!$holder->answered, 'waiting for a standby: nor was the commit disturbed');
-	$node_a->safe_psql('postgres', 'SELECT pg_cancel_backend(' . $holder->backend . ')');
+	sql($node_a, 'SELECT pg_cancel_backend(' . $holder->backend . ')');
 	like($holder->wait, qr/WARNING/, 'waiting for a standby: it ends when it is given up for the standby');
 	like($next->wait // '', qr/^\d+$/, 'and then the lock is taken away');
 	$_->quit foreach $holder, $next, $breaker;
-	is($node_a->safe_psql('postgres', q{SELECT count(*) FROM work WHERE what = 'standby'}), 1 + $revoked, 'the row is there');
+	is(sql($node_a, q{SELECT count(*) FROM work WHERE what = 'standby'}), 1 + $revoked, 'the row is there');
 }
 
 # Not decided: waiting for the lock of NOTIFY
@@ -52,15 +52,15 @@ foreach my $revoked (0, 1)
 	my ($holder, $next, $breaker) = (ZkTest::Session->new($node_a), ZkTest::Session->new($node_b), ZkTest::Session->new($node_b));
 	$holder->query(q{SELECT zk_lock_acquire('notify'); BEGIN; INSERT INTO work VALUES ('notify'); NOTIFY y});
 	$holder->send('COMMIT');
-	poll_until(sub { $node_a->safe_psql('postgres', "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND pid = " . $holder->backend) }) // die 'does not wait';
+	poll_until(sub { sql($node_a, "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND pid = " . $holder->backend) }) // die 'does not wait';
 	$next->send(q{SELECT zk_lock_acquire('notify')});
 	poll_until(sub { contenders($zk, 'notify') == 2 }) // die 'nobody waits';
 	is($breaker->query(q{SELECT zk_lock_break('notify')}), 'released', 'waiting to NOTIFY: the lock is taken away');
 	like($next->wait // '', qr/^\d+$/, 'waiting to NOTIFY: the next one has it');
 	like($holder->wait // '', qr/ERROR:  ZK001: /, 'waiting to NOTIFY: and the COMMIT has failed');
-	$node_a->safe_psql('postgres', 'SELECT pg_cancel_backend(' . $other->backend . ')');
+	sql($node_a, 'SELECT pg_cancel_backend(' . $other->backend . ')');
 	$other->wait;
-	is($node_a->safe_psql('postgres', q{SELECT count(*) FROM work WHERE what = 'notify'}), 0, 'no row is there');
+	is(sql($node_a, q{SELECT count(*) FROM work WHERE what = 'notify'}), 0, 'no row is there');
 	$_->quit foreach $other, $holder, $next, $breaker;
 }
 
@@ -87,20 +87,20 @@ foreach my $kind (sort keys %release)
 	my ($acquire, $release, $name) = @{ $release{$kind} };
 	my ($holder, $next) = (ZkTest::Session->new($node_a), ZkTest::Session->new($node_b));
 	$holder->query("SELECT $acquire");
-	$node_a->safe_psql('postgres', 'SELECT zk_stats_reset()');
+	sql($node_a, 'SELECT zk_stats_reset()');
 	$zk->proxy(1, 'freeze');
 	like($next->query($kind eq 'read' ? q{SELECT zk_lock_acquire('gone', 'write')} : "SELECT $acquire"), qr/^\d+$/, "$kind: lapsed, and the next one has it");
 	like($holder->query("SELECT $release"), qr/WARNING:  ZK001: .* had lapsed.*\nf$/s, "$kind: a release says so");
 	$zk->proxy(1, 'pass');
 	wait_for_lease($node_a);
-	is($node_a->safe_psql('postgres', "SELECT lost FROM zk_lock_stats WHERE name = '$name'"), 1, "$kind: and counts as a loss");
+	is(sql($node_a, "SELECT lost FROM zk_lock_stats WHERE name = '$name'"), 1, "$kind: and counts as a loss");
 	$_->quit foreach $holder, $next;
 }
 {
 	my $holder = ZkTest::Session->new($node_a);
 	$holder->query(q{SELECT zk_lock_acquire('all1'), zk_lock_acquire('all2')});
 	$zk->proxy(1, 'freeze');
-	poll_until(sub { $node_a->safe_psql('postgres', q{SELECT lease_left = '0' FROM zk_session}) eq 't' }) // die 'no lapse';
+	poll_until(sub { sql($node_a, q{SELECT lease_left = '0' FROM zk_session}) eq 't' }) // die 'no lapse';
 	like($holder->query('SELECT zk_lock_release_all()'), qr/WARNING:  ZK001: 2 of these locks had lapsed.*\n2$/s, 'all at once: so does zk_lock_release_all');
 	$zk->proxy(1, 'pass');
 	$holder->quit;

@@ -16,7 +16,7 @@ my $node = zk_server('a', $zk, conf => "wal_level = replica\nmax_wal_senders = 1
 	  . (on_etcd() ? 'zklock.session_timeout = 20s' : "zklock.session_timeout = 6s\nzklock.server_tick_time = 0"));
 my $log = $node->logfile;
 
-$node->safe_psql('postgres', 'CREATE TABLE work (what text)');
+sql($node, 'CREATE TABLE work (what text)');
 
 # Wait for a line in the log from $offset on.
 sub logged
@@ -162,7 +162,7 @@ sub acquire_and_lose
 	my $session = ZkTest::Session->new($node);
 	$session->query(q{SELECT zk_lock_acquire('notified')});
 	$session->send(q{SELECT pg_notify('channel', 'text'), pg_sleep(600)});
-	poll_until(sub { $node->safe_psql('postgres', q{SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'}) > 0 }) // die 'not asleep';
+	poll_until(sub { sql($node, q{SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'}) > 0 }) // die 'not asleep';
 	$zk->delete(lock_directory('notified') . '/' . (contenders($zk, 'notified'))[0]);
 	like($session->wait // '', qr/ZK001: lock "notified" is lost/, 'lost_after_notify: the error says so');
 	$session->quit;
