@@ -32,6 +32,10 @@
 # What keeps a backend busy ends when the gate opens: that is the end of a connection, which
 # holds the row lock besides. The barrier is a connection of "other" that holds locks.
 #
+# "prepare", if there is one, runs before the states begin. With "repeat", an attempt is discarded and
+# the fault is caused again if the lease ran short on a server that should survive; see the rule for time in
+# test/README. "check" can add assertions to each attempt.
+#
 # MATRIX_ONLY: a pattern; only faults whose name matches happen.
 #
 # Copyright (c) 2026, zklock developers
@@ -43,7 +47,8 @@ use warnings;
 
 use Carp;
 use Exporter 'import';
-use List::Util qw(max min);
+use List::Util qw(any max min);
+use Test2::API qw(context intercept);
 use Test::More;
 use Time::HiRes qw(time);
 
@@ -52,7 +57,7 @@ use ZkTest;
 
 our @EXPORT = qw(prepare_matrix run_fault print_matrix);
 
-my $gate = q{public.gate_wait(current_setting('matrix.gate')::int, 120000)};
+my $gate = q{public.gate_wait(current_setting('matrix.gate')::int, 600000)};
 
 # state => what to run once the lock is held, and how that ends at a loss: with an error; with
 # the end of the connection ("gone"); not at all, since it is idle, but "then" fails.
@@ -142,7 +147,7 @@ sub prepare_matrix
 {
 	my ($server) = @_;
 	my $library = shared_library('gate');
-	$server->safe_psql('postgres', <<"END");
+	sql($server, <<"END");
 CREATE FUNCTION gate_wait(int, int) RETURNS boolean LANGUAGE c PARALLEL SAFE AS '$library';
 CREATE TABLE work (fault text, state text, at timestamptz DEFAULT clock_timestamp());
 CREATE TABLE contended (id int PRIMARY KEY, n int);
@@ -169,12 +174,12 @@ DECLARE
 	object oid;
 BEGIN
 	COMMIT;
-	open := public.gate_wait(gate, 120000);
+	open := public.gate_wait(gate, 600000);
 	object := lo_create(0);
 END \$\$;
 CREATE TABLE deferred (gate int);
 CREATE FUNCTION wait_in_commit() RETURNS trigger LANGUAGE plpgsql AS
-\$\$ BEGIN PERFORM public.gate_wait(NEW.gate, 120000); RETURN NULL; EXCEPTION WHEN OTHERS THEN RETURN NULL; END \$\$;
+\$\$ BEGIN PERFORM public.gate_wait(NEW.gate, 600000); RETURN NULL; EXCEPTION WHEN OTHERS THEN RETURN NULL; END \$\$;
 CREATE CONSTRAINT TRIGGER late AFTER INSERT ON deferred DEFERRABLE INITIALLY DEFERRED
 	FOR EACH ROW EXECUTE FUNCTION wait_in_commit();
 CREATE EXTENSION postgres_fdw;
@@ -183,8 +188,8 @@ CREATE SERVER elsewhere FOREIGN DATA WRAPPER postgres_fdw
 CREATE USER MAPPING FOR CURRENT_USER SERVER elsewhere;
 CREATE FOREIGN TABLE far (what text) SERVER elsewhere;
 END
-	$server->safe_psql('postgres', "CREATE DATABASE $_") foreach 'maintenance', 'elsewhere';
-	$server->safe_psql('elsewhere', 'CREATE TABLE far (what text)');
+	sql($server, "CREATE DATABASE $_") foreach 'maintenance', 'elsewhere';
+	sql($server, 'CREATE TABLE far (what text)', 'elsewhere');
 	$server->safe_psql('maintenance', <<'END');
 CREATE EXTENSION zklock;
 CREATE TABLE first AS SELECT 1 AS x;
@@ -225,7 +230,7 @@ sub begin_states
 	like($s->{barrier}->query("SELECT zk_locks_acquire(ARRAY['$barrier/call', '$barrier/several'])"), qr/^\{\d+,\d+\}$/, "$what: the barrier");
 	$s->{far_gate} = ZkTest::Session->new($server, database => 'maintenance');
 	$s->{far_gate}->query('BEGIN; INSERT INTO first VALUES (0); LOCK TABLE second IN SHARE UPDATE EXCLUSIVE MODE');
-	$server->safe_psql('postgres', q{BEGIN; INSERT INTO work VALUES ('prepared', 'COMMIT PREPARED'); PREPARE TRANSACTION 'matrix'});
+	sql($server, q{BEGIN; INSERT INTO work VALUES ('prepared', 'COMMIT PREPARED'); PREPARE TRANSACTION 'matrix'});
 	foreach my $state (@names)
 	{
 		my $lock = "matrix/$what/$state";
@@ -253,8 +258,9 @@ sub begin_states
 	poll_until(sub { contenders($zk, $s->{run}{procedure}{lock}) == 1 }) // croak "$what: no node of the procedure";
 	foreach my $state (@names)
 	{
-		my $waiter = $s->{run}{$state}{waiter} = ZkTest::Session->new($s->{other}, name => $state);
-		$waiter->query($patience);
+		my $waiter = $s->{run}{$state}{waiter} = ZkExtendedSession->new($s->{other}, name => $state);
+		# A notice would look like the beginning of the answer.
+		$waiter->query("$patience; SET client_min_messages = error");
 		$waiter->send("SELECT zk_lock_acquire('$s->{run}{$state}{lock}')");
 	}
 	foreach my $r (values %{ $s->{run} })
@@ -268,7 +274,7 @@ sub begin_states
 	my $found = '';
 	poll_until(
 		sub {
-			$found = $server->safe_psql('postgres', <<"END");
+			$found = sql($server, <<"END");
 SELECT string_agg(name, ',' ORDER BY name COLLATE "C") FROM (
 	SELECT application_name AS name FROM pg_stat_activity
 	WHERE pid IN ($pids) AND application_name NOT IN ('procedure', 'parallel query')
@@ -397,31 +403,95 @@ sub is_through
 	return $ended && $granted;
 }
 
-sub run_fault
+# Begin the states, cause the fault, and judge what follows.
+sub cause_and_judge
 {
-	my (%f) = @_;
-	my @servers = @{ $f{servers} };
-	return if defined $ENV{MATRIX_ONLY} && $f{fault} !~ /$ENV{MATRIX_ONLY}/;
+	my ($f, @servers) = @_;
 
-	begin_states($f{zk}, $f{fault}, $_) foreach @servers;
-	my $at = time;
-	$f{cause}->(@servers);
+	begin_states($f->{zk}, $f->{fault}, $_) foreach @servers;
+	# Starting so many connections delays the heartbeats, which shortens the lease.
+	wait_for_full_lease($_->{server}) foreach grep { $_->{expect} eq 'survive' } @servers;
+	my $at = $f->{caused} = time;
+	$f->{cause}->(@servers);
 	poll_until(
 		sub {
-			my $open = grep { !is_through(\%f, $_, $at) } @servers;
-			return !$open unless $f{restore} && !$f{restored};
-			return 0 if time - $at < $f{restore_after};
-			$f{restored} = time;
-			$f{restore}->();
+			my $open = grep { !is_through($f, $_, $at) } @servers;
+			return !$open unless $f->{restore} && !$f->{restored};
+			return 0 if time - $at < $f->{restore_after};
+			$f->{restored} = time;
+			$f->{restore}->();
 			return 0;
 		});
 	foreach my $s (@servers)
 	{
-		if ($s->{expect} eq 'survive') { judge_survival(name_of($f{fault}, $s), $s); }
-		else { judge_loss(name_of($f{fault}, $s), $s, $at, $f{restored}); }
+		if ($s->{expect} eq 'survive') { judge_survival(name_of($f->{fault}, $s), $s); }
+		else { judge_loss(name_of($f->{fault}, $s), $s, $at, $f->{restored}); }
 	}
-	$f{cure}->(@servers) if $f{cure};
+	return;
+}
+
+# Return whether a short lease explains that an attempt has failed. It explains nothing on a server that
+# is expected to lose its locks.
+sub was_too_slow
+{
+	my ($fault, $servers, @failures) = @_;
+	my @slow = map { name_of($fault, $_) } grep {
+		$_->{expect} =~ /^(?:survive|either)$/
+		  && (lease_ran_short($_->{server}, $_->{offset}) || lease_ran_short($_->{other}, $_->{other_offset}))
+	} @$servers;
+	foreach my $failure (@failures)
+	{
+		return 0 unless any { index($failure, $_) == 0 } @slow;
+	}
+	return scalar @slow;
+}
+
+# Make one attempt, and report its assertions. Return false instead if it may be repeated and was too slow.
+sub attempt
+{
+	my ($may_repeat, %f) = @_;
+	my ($error, $rows) = ('', scalar @table);
+
+	$f{prepare}->() if $f{prepare};
+	my @servers = map { +{ %$_, offset => -s $_->{server}->logfile, other_offset => -s $_->{other}->logfile } } @{ $f{servers} };
+	my $work = sub {
+		eval { cause_and_judge(\%f, @servers); 1 } or $error = $@;
+		$f{cure}->(@servers) if $f{cure} && $f{caused};
+		$f{check}->(@servers) if $f{check};
+	};
+	if ($may_repeat)
+	{
+		my @events = @{ intercept(\&$work) };
+		my @failures = map { $_->name // '' } grep { $_->causes_fail } @events;
+		if (($error || @failures) && was_too_slow($f{fault}, \@servers, @failures))
+		{
+			diag "$f{fault}: the lease ran short, so the fault is repeated";
+			abandon($_) foreach @servers;
+			splice @table, $rows;
+			return 0;
+		}
+		my $context = context();
+		$context->hub->process($_) foreach @events;
+		$context->release;
+	}
+	else
+	{
+		$work->();
+	}
+	die $error if $error;
 	clean_up($f{fault}, $_) foreach @servers;
+	return 1;
+}
+
+sub run_fault
+{
+	my (%f) = @_;
+	return if defined $ENV{MATRIX_ONLY} && $f{fault} !~ /$ENV{MATRIX_ONLY}/;
+
+	foreach my $left (reverse 1 .. ($f{repeat} ? SURVIVAL_ATTEMPTS : 1))
+	{
+		last if attempt($left > 1, %f);
+	}
 	return;
 }
 
@@ -513,13 +583,13 @@ sub clean_up
 	my $run = $s->{run};
 
 	poll_until(sub { $server->psql('postgres', 'SELECT 1') == 0 }) // croak "$what: the server does not come back";
-	$_->{holder}->kill_client, $_->{waiter}->quit foreach values %$run;
+	$_->{holder}->kill_client, $_->{waiter}->kill_client foreach values %$run;
 	my $rows = $server->safe_psql('postgres',
 		q{SELECT string_agg(DISTINCT state COLLATE "C", ';') FROM work WHERE state <> 'procedure'});
-	my $elsewhere = $server->safe_psql('postgres', q{SELECT (SELECT count(*) FROM pg_largeobject_metadata), (SELECT count(*) FROM deferred)})
-	  . '|' . $server->safe_psql('maintenance', q{SELECT count(*) FROM pg_index WHERE indrelid = 'first'::regclass AND indisvalid})
-	  . '|' . $server->safe_psql('elsewhere', 'SELECT count(*) FROM far');
-	my $copied = $server->safe_psql('postgres', q{SELECT count(*) FROM work WHERE fault = 'copied'});
+	my $elsewhere = sql($server, q{SELECT (SELECT count(*) FROM pg_largeobject_metadata), (SELECT count(*) FROM deferred)})
+	  . '|' . sql($server, q{SELECT count(*) FROM pg_index WHERE indrelid = 'first'::regclass AND indisvalid}, 'maintenance')
+	  . '|' . sql($server, 'SELECT count(*) FROM far', 'elsewhere');
+	my $copied = sql($server, q{SELECT count(*) FROM work WHERE fault = 'copied'});
 	if ($s->{expect} eq 'survive')
 	{
 		is($rows, join(';', sort @writers, 'COMMIT PREPARED'), "$what: all rows are there");
@@ -531,18 +601,43 @@ sub clean_up
 		is($rows, '', "$what: no row of an open transaction is there");
 		is($elsewhere, '0|0|0|0', "$what: nor was anything done elsewhere");
 		is($copied, 0, "$what: nor what was copied");
-		my $last = $server->safe_psql('postgres', q{SELECT extract(epoch FROM max(at)) FROM work WHERE state = 'procedure'});
+		my $last = sql($server, q{SELECT extract(epoch FROM max(at)) FROM work WHERE state = 'procedure'});
 		cmp_ok($last, '<', ($run->{procedure}{granted} // 0) + ($s->{expect} eq 'event' ? 1 : 0),
 			"$what: nor one that the procedure committed after the grant");
-		is($server->safe_psql('postgres', q{SELECT count(*) FROM pg_stat_activity WHERE application_name = 'swallowing loop' AND state = 'active'}),
+		is(sql($server, q{SELECT count(*) FROM pg_stat_activity WHERE application_name = 'swallowing loop' AND state = 'active'}),
 			0, "$what: the swallowing loop does not go on");
 	}
 	$_->kill_client foreach @$s{qw(gate far_gate barrier)};
-	$server->safe_psql('postgres', q{ROLLBACK PREPARED 'matrix'}) unless $s->{expect} eq 'survive';
-	$server->safe_psql('postgres', 'TRUNCATE work, deferred; SELECT lo_unlink(oid) FROM pg_largeobject_metadata');
-	$server->safe_psql('maintenance', 'DROP INDEX IF EXISTS in_steps');
-	$server->safe_psql('elsewhere', 'TRUNCATE far');
-	delete @$s{qw(run gate far_gate barrier resumed)};
+	sql($server, q{ROLLBACK PREPARED 'matrix'}) unless $s->{expect} eq 'survive';
+	empty_tables($server);
+	return;
+}
+
+# Undo what the states have written.
+sub empty_tables
+{
+	my ($server) = @_;
+	sql($server, 'TRUNCATE work, deferred; SELECT lo_unlink(oid) FROM pg_largeobject_metadata');
+	sql($server, 'DROP INDEX IF EXISTS in_steps', 'maintenance');
+	sql($server, 'TRUNCATE far', 'elsewhere');
+	return;
+}
+
+# Undo an attempt, however far it came.
+sub abandon
+{
+	my ($s) = @_;
+	my $server = $s->{server};
+	my $terminate = q{SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
+		WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()};
+
+	delete @$s{qw(run gate far_gate barrier)};
+	foreach my $node ($server, $s->{other})
+	{
+		poll_until(sub { sql($node, $terminate) == 0 }) // croak 'the connections of an attempt do not end';
+	}
+	sql($server, q{ROLLBACK PREPARED 'matrix'}) if sql($server, 'SELECT count(*) FROM pg_prepared_xacts');
+	empty_tables($server);
 	return;
 }
 

@@ -2,18 +2,17 @@
 # than the lease could have lasted, and commit (see ZkMatrix).
 #
 # It runs alone: the way out of a black hole takes part of the lease, and the promise is
-# about a server that gets the processor.
+# about a server that gets the processor. If the lease runs short nevertheless, the fault is repeated.
 
 use strict;
 use warnings;
 
 use Test::More;
-use PostgreSQL::Test::Utils;
 use ZkMatrix;
 use ZkTest;
 
 my $zk = coordinator(nodes => 3, tick => 2000, proxy => 1)->start;
-my ($follower) = $zk->followers;
+my (undef, $follower) = roles_of($zk);
 my $clock = ZkTest::Clock->possible ? ZkTest::Clock->new : undef;
 
 my $conf = "max_connections = 100\nmax_prepared_transactions = 2\nmax_parallel_workers_per_gather = 2";
@@ -32,24 +31,24 @@ sub fault
 {
 	my ($fault, $expect, %f) = @_;
 	my @timeouts = sort { $a <=> $b } keys %$expect;
-	my %offset = map { ($_ => -s $server{$_}->logfile) } @timeouts;
 	my @servers = map {
-		{ server => $server{$_}, other => $other, label => "T = $_ s", expect => $expect->{$_}, lasts => $_ + 1 }
+		{ server => $server{$_}, other => $other, timeout => $_, label => "T = $_ s", expect => $expect->{$_}, lasts => $_ + 1 }
 	} @timeouts;
-	run_fault(fault => $fault, zk => $zk, servers => \@servers, %f);
-	foreach my $timeout (grep { $expect->{$_} eq 'survive' } @timeouts)
-	{
-		unlike(slurp_file($server{$timeout}->logfile, $offset{$timeout}), qr/lease lapsed|is lost/,
-			"$fault, T = $timeout s: no lapse, no loss");
-	}
+	my $check = sub {
+		foreach my $s (grep { $expect->{ $_->{timeout} } eq 'survive' } @_)
+		{
+			unlike(log_since($s->{server}, $s->{offset}), qr/lease lapsed|is lost/, "$fault, $s->{label}: no lapse, no loss");
+		}
+	};
+	run_fault(fault => $fault, zk => $zk, servers => \@servers, repeat => 1, check => $check, %f);
 	return;
 }
 
 {
-	my $worker = worker_of($server{4});
+	my $worker;
 	fault('worker terminated', { 4 => 'survive' },
-		cause => sub { kill 'TERM', $worker },
-		cure => sub { isnt(worker_of($server{4}), $worker, 'worker terminated: there is another one') });
+		cause => sub { kill 'TERM', $worker = worker_of($server{4}) },
+		cure => sub { isnt(worker_of($server{4}), $worker, 'worker terminated, T = 4 s: there is another one') });
 }
 
 SKIP:
@@ -63,25 +62,22 @@ SKIP:
 	}
 }
 
-move_to($zk, $server{4}, $follower);
 fault('node killed, the next in reach', { 4 => 'survive' },
+	prepare => sub { $zk->wait_for_quorum; move_to($zk, $server{4}, $follower) },
 	cause => sub { $zk->kill_node($follower) },
 	cure => sub { $zk->start_node($follower) });
 
-$zk->wait_for_quorum;
-move_to($zk, $server{10}, $follower);
 fault('node black-holed, the next in reach', { 10 => 'survive' },
+	prepare => sub { $zk->wait_for_quorum; move_to($zk, $server{10}, $follower) },
 	cause => sub { $zk->proxy($follower, 'freeze') },
 	cure => sub { $zk->proxy($follower, 'pass') });
 
 # The others elect a new leader in half a second; with a lease of 2 s that is not for sure. On etcd
 # it takes up to two seconds, and a read that was under way can hang until another member is asked: with
 # T = 4 s the lease comes within the margin that a COMMIT needs, which is neither one thing nor the other.
-$zk->wait_for_quorum;
-my $leader = $zk->leader;
-($follower) = $zk->followers;
-move_to($zk, [ values %server ], $follower);
+my $leader;
 fault('leader killed', { on_etcd() ? () : (4 => 'either'), 10 => 'survive' },
+	prepare => sub { ($leader, $follower) = roles_of($zk); move_to($zk, [ values %server ], $follower) },
 	cause => sub { $zk->kill_node($leader) },
 	cure => sub { $zk->start_node($leader) });
 

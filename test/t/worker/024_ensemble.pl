@@ -3,7 +3,8 @@
 # before anybody else has it.
 #
 # It runs alone: with T = 4 s the way out of a black hole has half a second to spare, and
-# the promise is about a server that gets the processor.
+# the promise is about a server that gets the processor. If the lease runs short nevertheless, the
+# fault is repeated.
 #
 # ENSEMBLE_TRIALS (default 1) repeats each fault. ENSEMBLE_ONLY=survivals runs only those that
 # must not cost the lock, ENSEMBLE_ONLY=leader only the leader's death.
@@ -29,60 +30,90 @@ my %holder_of = map {
 	($_ => zk_server("a$_", $zk, conf => "zklock.session_timeout = ${_}s"))
 } (4, 10);
 my $other = zk_server('b', $zk, conf => 'zklock.session_timeout = 4s', hosts => $zk->direct_hosts);
-$_->safe_psql('postgres', 'CREATE TABLE work (what text)') foreach values %holder_of;
+sql($_, 'CREATE TABLE work (what text)') foreach values %holder_of;
 my $number = 0;
 
-sub everything_works_again
+# Move the server's worker to a node that has the role, once all nodes serve. Returns that node and the leader.
+sub move_to_role
 {
-	$zk->wait_for_quorum;
-	wait_for_lease($other);
-	wait_for_full_lease($_) foreach values %holder_of;
-	return;
+	my ($server, $role) = @_;
+	my ($leader, $follower) = roles_of($zk);
+	my $node = $role eq 'leader' ? $leader : $follower;
+	wait_for_lease($_) foreach $other, $server;
+	move_to($zk, $server, $node);
+	return ($node, $leader);
 }
 
-# A transaction that wrote holds a lock, and somebody waits for it.
+# A transaction that wrote holds a lock, somebody waits for it, and the lease has its full length. A new
+# connection to the coordinator starts with a shorter one.
 sub begin_holding
 {
 	my ($server) = @_;
-	my $lock = 'ensemble/number ' . ++$number;
-	my $run = {
-		lock => $lock,
-		server => $server,
-		holder => ZkTest::Session->new($server),
-		waiter => ZkTest::Session->new($other),
-	};
-	my $token = $run->{holder}->query("BEGIN; INSERT INTO work VALUES ('$lock'); SELECT zk_xact_lock_acquire('$lock')");
-	die $token unless $token =~ /^\d+$/;
-	$run->{waiter}->send("SELECT zk_lock_acquire('$lock')");
-	poll_until(sub { contenders($zk, $lock) == 2 }) // die "no waiter for $lock";
-	return $run;
+	foreach (1 .. SURVIVAL_ATTEMPTS)
+	{
+		my $lock = 'ensemble/number ' . ++$number;
+		my $run = {
+			lock => $lock,
+			server => $server,
+			holder => ZkTest::Session->new($server),
+			waiter => ZkTest::Session->new($other),
+		};
+		wait_for_full_lease($server);
+		$run->{offset} = -s $server->logfile;
+		my $token = $run->{holder}->query("BEGIN; INSERT INTO work VALUES ('$lock'); SELECT zk_xact_lock_acquire('$lock')");
+		$run->{waiter}->send("SET zklock.acquire_timeout = '${PostgreSQL::Test::Utils::timeout_default}s'; SELECT zk_lock_acquire('$lock')");
+		poll_until(sub { $run->{waiter}->answered || contenders($zk, $lock) == 2 }) // die "no waiter for $lock";
+		next if lease_ran_short($server, $run->{offset});
+		die $token unless $token =~ /^\d+$/;
+		return $run;
+	}
+	die 'the lease runs short without a fault';
 }
 
 sub row_is_there
 {
 	my ($run) = @_;
-	return $run->{server}->safe_psql('postgres', "SELECT count(*) FROM work WHERE what = '$run->{lock}'");
+	return sql($run->{server}, "SELECT count(*) FROM work WHERE what = '$run->{lock}'");
 }
 
-# The fault must not cost the lock: while it lasts the transaction goes on, and commits.
-sub survives
+# Cause a fault while a transaction goes on, and then commit. Returns "kept" if it has committed, "aborted" if
+# the lease ran short and no row is there, and otherwise what the holder was told.
+sub outcome
 {
 	my ($server, $seconds, $fault, $cure) = @_;
 	my $run = begin_holding($server);
 	$run->{holder}->send("SELECT pg_sleep($seconds)");
 	$fault->();
-	my $answer = $run->{holder}->wait($seconds + 10);
-	my $commit = $run->{holder}->query('COMMIT');
+	my $answer = ($run->{holder}->wait // 'no answer') . $run->{holder}->query('COMMIT');
+	my $was_short = lease_ran_short($server, $run->{offset});
 	$cure->();
 	$_->quit foreach $run->{holder}, $run->{waiter};
-	return $answer !~ /ERROR/ && $commit !~ /ERROR/ && row_is_there($run) == 1;
+	my $rows = row_is_there($run);
+	return 'kept' if $answer eq '' && $rows == 1;
+	return 'aborted' if $answer =~ /ZK001/ && $was_short && $rows == 0;
+	diag "$run->{lock}: $rows rows after: $answer";
+	return $answer;
+}
+
+# A fault of the follower that the worker talks to must not cost the lock. The fault and the cure get that node.
+sub survives
+{
+	my ($server, $seconds, $fault, $cure) = @_;
+	foreach (1 .. SURVIVAL_ATTEMPTS)
+	{
+		my ($node) = move_to_role($server, 'follower');
+		my $outcome = outcome($server, $seconds, sub { $fault->($node) }, sub { $cure->($node) });
+		return $outcome eq 'kept' if $outcome ne 'aborted';
+		diag "T = $seconds s: the lease ran short, so the fault is repeated";
+	}
+	return 0;
 }
 
 # The fault costs the lock. Returns by how many seconds the holder knew it before the
 # waiter was granted, undef when the holder was not cancelled.
 sub lead
 {
-	my ($server, $fault, $cure, $limit) = @_;
+	my ($server, $fault, $cure) = @_;
 	my $run = begin_holding($server);
 	$run->{holder}->send('SELECT pg_sleep(3600)');
 	$fault->();
@@ -92,7 +123,7 @@ sub lead
 			$ended = time if !defined $ended && $run->{holder}->answered;
 			$granted = time if !defined $granted && $run->{waiter}->answered;
 			return defined $ended && defined $granted;
-		}, $limit);
+		});
 	my $answer = defined $ended ? $run->{holder}->wait : '';
 	my $commit = $run->{holder}->query('COMMIT; SELECT 1');
 	$cure->();
@@ -112,16 +143,8 @@ sub survivals
 	my ($killed, $silent) = (0, 0);
 	foreach (1 .. $trials)
 	{
-		everything_works_again();
-		my ($follower) = $zk->followers;
-		move_to($zk, $server, $follower);
-		$killed++ unless survives($server, $timeout, sub { $zk->kill_node($follower) },
-			sub { $zk->start_node($follower) });
-
-		everything_works_again();
-		my $node = $zk->node_of(worker_of($server));
-		$silent++ unless survives($server, $timeout, sub { $zk->proxy($node, 'freeze') },
-			sub { $zk->proxy($node, 'pass') });
+		$killed++ unless survives($server, $timeout, sub { $zk->kill_node(@_) }, sub { $zk->start_node(@_) });
+		$silent++ unless survives($server, $timeout, sub { $zk->proxy(@_, 'freeze') }, sub { $zk->proxy(@_, 'pass') });
 	}
 	is($killed, 0, "$what: holder's node killed: no abort in $trials trials");
 	is($silent, 0, "$what: holder's node black-holed: no abort in $trials trials");
@@ -143,24 +166,15 @@ sub cuts
 		my @leads;
 		foreach (1 .. $trials)
 		{
-			everything_works_again();
-			my $node = $role eq 'leader' ? $zk->leader : ($zk->followers)[0];
-			move_to($zk, $server, $node);
-			if ($role eq 'follower')
-			{
-				$escaped++ if survives($server, $timeout, sub { $zk->isolate($node) }, sub { $zk->rejoin($node) });
-				everything_works_again();
-				$node = ($zk->followers)[0];
-				move_to($zk, $server, $node);
-			}
+			$escaped++ if $role eq 'follower' && survives($server, $timeout, sub { $zk->isolate(@_) }, sub { $zk->rejoin(@_) });
 
 			# Where it cannot, the lock is lost, and it is the first to know.
+			my ($node) = move_to_role($server, $role);
 			my @others = grep { $_ != $node } $zk->all;
 			push @leads, lead(
 				$server,
 				sub { shut_out($zk, @others); $zk->isolate($node) },
-				sub { $zk->rejoin($node); $zk->proxy($_, 'accept') foreach @others },
-				90);
+				sub { $zk->rejoin($node); $zk->proxy($_, 'accept') foreach @others });
 		}
 		is($escaped, $trials, "$what: follower cut off: the holder goes to another node, no abort in $trials trials")
 		  if $role eq 'follower';
@@ -181,20 +195,13 @@ sub leader_deaths
 	my ($kept, $lapsed) = (0, 0);
 	foreach (1 .. $trials)
 	{
-		everything_works_again();
-		my $leader = $zk->leader;
-		my $follower = ($zk->followers)[0];
-		move_to($zk, $server, $follower);
+		my (undef, $leader) = move_to_role($server, 'follower');
 		my $offset = -s $server->logfile;
-		if (survives($server, $timeout, sub { $zk->kill_node($leader) }, sub { $zk->start_node($leader) }))
-		{
-			$kept++;
-			next;
-		}
-		my @lines = grep { /lease|ended|is lost/ && !/LOCATION|STATEMENT/ }
-		  split /\n/, PostgreSQL::Test::Utils::slurp_file($server->logfile, $offset);
-		note "$what: leader killed: $_" foreach @lines;
-		$lapsed++ if "@lines" =~ /lease lapsed/ && row_is_there({ server => $server, lock => "ensemble/number $number" }) == 0;
+		my $outcome = outcome($server, $timeout, sub { $zk->kill_node($leader) }, sub { $zk->start_node($leader) });
+		$kept++ if $outcome eq 'kept';
+		$lapsed++ if $outcome eq 'aborted';
+		note "$what: leader killed: $_"
+		  foreach grep { /lease |ended|is lost/ && !/LOCATION|STATEMENT|statement:/ } split /\n/, log_since($server, $offset);
 	}
 	note "$what: leader killed: $kept kept the lock, $lapsed aborted";
 	is($kept + $lapsed, $trials, "$what: leader killed: who lost the lock had no new leader in time, and left no row");
