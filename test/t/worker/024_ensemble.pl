@@ -95,16 +95,19 @@ sub outcome
 	return $answer;
 }
 
-# A fault of the follower that the worker talks to must not cost the lock. The fault and the cure get that node.
+# A fault of the node that the worker talks to must not cost the lock. The fault and the cure get that node.
 sub survives
 {
-	my ($server, $seconds, $fault, $cure) = @_;
+	my ($server, $role, $seconds, $fault, $cure) = @_;
 	foreach (1 .. SURVIVAL_ATTEMPTS)
 	{
-		my ($node) = move_to_role($server, 'follower');
-		my $outcome = outcome($server, $seconds, sub { $fault->($node) }, sub { $cure->($node) });
-		return $outcome eq 'kept' if $outcome ne 'aborted';
-		diag "T = $seconds s: the lease ran short, so the fault is repeated";
+		my ($node) = move_to_role($server, $role);
+		my ($worker, $was_there) = worker_of($server);
+		my $hit = sub { $was_there = ($zk->node_of($worker) // 0) == $node; $fault->($node) };
+		my $outcome = outcome($server, $seconds, $hit, sub { $cure->($node) });
+		return 1 if $outcome eq 'kept' && $was_there;
+		return 0 if $outcome !~ /^(?:kept|aborted)$/;
+		diag "T = $seconds s: " . ($was_there ? 'the lease ran short' : 'the worker had left the node') . ', so the fault is repeated';
 	}
 	return 0;
 }
@@ -143,8 +146,9 @@ sub survivals
 	my ($killed, $silent) = (0, 0);
 	foreach (1 .. $trials)
 	{
-		$killed++ unless survives($server, $timeout, sub { $zk->kill_node(@_) }, sub { $zk->start_node(@_) });
-		$silent++ unless survives($server, $timeout, sub { $zk->proxy(@_, 'freeze') }, sub { $zk->proxy(@_, 'pass') });
+		$killed++ unless survives($server, 'follower', $timeout, sub { $zk->kill_node(@_) }, sub { $zk->start_node(@_) });
+		$silent++ unless survives($server, $timeout == 4 ? 'follower' : 'leader', $timeout,
+			sub { $zk->proxy(@_, 'freeze') }, sub { $zk->proxy(@_, 'pass') });
 	}
 	is($killed, 0, "$what: holder's node killed: no abort in $trials trials");
 	is($silent, 0, "$what: holder's node black-holed: no abort in $trials trials");
@@ -166,7 +170,7 @@ sub cuts
 		my @leads;
 		foreach (1 .. $trials)
 		{
-			$escaped++ if $role eq 'follower' && survives($server, $timeout, sub { $zk->isolate(@_) }, sub { $zk->rejoin(@_) });
+			$escaped++ if $role eq 'follower' && survives($server, $role, $timeout, sub { $zk->isolate(@_) }, sub { $zk->rejoin(@_) });
 
 			# Where it cannot, the lock is lost, and it is the first to know.
 			my ($node) = move_to_role($server, $role);
