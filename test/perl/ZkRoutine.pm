@@ -37,7 +37,7 @@ our @SCENARIOS = (
 	{ name => 'reset', run => sub { reset_during_ticks() foreach 1 .. 3 } },
 	{ name => 'leader moves', short => 10, run => \&move_leadership },
 	{ name => 'rolling restart', run => sub { restart($zk->followers, $zk->leader) } },
-	{ name => 'silent node', run => sub { silence(node_in_use($servers[0])); sleep 4 } },
+	{ name => 'silent node', run => sub { silence(node_in_use($servers[0]), 1); sleep 4 } },
 	{ name => 'nonvoter', run => sub { list_nonvoter(); reset_connections() foreach 1 .. 4 } },
 	{ name => 'member replaced', run => \&replace_member },
 	{ name => 'distant', healthy => 1, run => sub { move_away(); sleep 10 } },
@@ -172,13 +172,23 @@ sub with_outage
 
 sub users_of { my ($node) = @_; return [ grep { node_in_use($_) == $node } @servers ]; }
 
+# Reload with these nodes in zklock.hosts. On ZooKeeper, a change restarts the worker (reference.md).
 sub list_nodes
 {
 	@listed = @_;
+	my $hosts = $zk->hosts(@listed);
+	my @restarting = grep { !on_etcd() && session_value($_, q{current_setting('zklock.hosts')}) ne $hosts } @servers;
+	my %worker = map { ($_->name => session_value($_, 'worker_pid')) } @restarting;
+	my $from = time;
 	foreach my $server (@servers)
 	{
-		$server->append_conf('postgresql.conf', "zklock.hosts = '" . $zk->hosts(@listed) . q{'});
+		$server->append_conf('postgresql.conf', "zklock.hosts = '$hosts'");
 		$server->reload;
+	}
+	foreach my $server (@restarting)
+	{
+		await_session($server, "worker_pid <> $worker{ $server->name }");
+		$workload->outage($server, $from, time) if $workload;
 	}
 	return;
 }
@@ -204,6 +214,7 @@ sub move_away { return $zk->proxy(undef, 'delay', 75); }
 sub reset_connections
 {
 	my ($check) = @_;
+	sleep 1;
 	my %connects = map { ($_->name => session_value($_, 'connects')) } @servers;
 	my $from = time;
 	$zk->proxy($_, 'cut') foreach @listed;
@@ -231,8 +242,9 @@ sub reset_during_ticks
 # The worker leaves a silent node after T/4 ("Timeouts" in etcd.md and zookeeper.md).
 sub silence
 {
-	my ($node) = @_;
-	return with_outage(users_of($node), sub { $zk->proxy($node, 'freeze') });
+	my ($node, $during_ticks) = @_;
+	my $freeze = sub { $zk->proxy($node, 'freeze') };
+	return with_outage(users_of($node), $during_ticks ? sub { $workload->during_ticks($servers[0], $freeze) } : $freeze);
 }
 
 # The end of a follower is an outage for its clients, and that of the leader for all ("Timeouts" again).
@@ -285,8 +297,13 @@ sub pause_worker
 {
 	my $server = $servers[0];
 	my $worker = session_value($server, 'worker_pid');
+	my $pause = sub {
+		$workload->during_ticks($server, sub { kill 'STOP', $worker });
+		sleep 0.55 * $timeout;
+		kill 'CONT', $worker;
+	};
 	wait_for_full_lease($server);
-	with_outage([$server], sub { kill 'STOP', $worker; sleep 0.55 * $timeout; kill 'CONT', $worker });
+	with_outage([$server], $pause);
 	sleep 3;
 	return;
 }

@@ -34,14 +34,14 @@ sub _print_table
 	return;
 }
 
-# Print the table and the faults of one coordinator. The results are in $directory/COORDINATOR-VERSION-TIMEOUT/results.
+# Print the table and the faults of one coordinator. The results are in $directory/COORDINATOR-VERSION/results.
 sub print_report
 {
 	my ($directory, $coordinator, @versions) = @_;
 	my (%results, @scenarios);
 	foreach my $version (@versions)
 	{
-		foreach my $result (map { decode_json($_) } map { split /\n/, read_file($_) } glob "$directory/$coordinator-$version-*/results")
+		foreach my $result (map { decode_json($_) } split /\n/, read_file("$directory/$coordinator-$version/results") // '')
 		{
 			push @scenarios, "$result->{timeout} s: $result->{name}";
 			$results{ $scenarios[-1] }{$version} = $result;

@@ -88,26 +88,27 @@ sub try_lock
 }
 
 # Run $operation while the commands of two ticks run on the server, one with a target and one without.
+# The commands end right after it. finish() reads the results of the calls.
 sub during_ticks
 {
 	my ($self, $server, $operation) = @_;
 	my $gate = ZkTest::Session->new($server);
 	$gate->query('SELECT pg_advisory_lock(1)');
-	my @callers;
+	my @ticks;
 	foreach my $has_target (0, 1)
 	{
 		my $job = 'gated' . @{ $self->{gated} };
 		my $call = $self->_run_due($job, $has_target, 'pg_advisory_xact_lock_shared(1)');
-		push @{ $self->{gated} }, { job => $job, server => $server, call => $call };
 		$self->_schedule($job, $has_target, 86400);
-		push @callers, ZkTest::Session->new($server);
-		$callers[-1]->send($call);
-		$self->_await($server, 'SELECT ' . $gate->backend . ' = ANY (pg_blocking_pids(' . $callers[-1]->backend . '))');
+		my $caller = ZkTest::Session->new($server);
+		$caller->send($call);
+		push @ticks, { job => $job, server => $server, call => $call, caller => $caller };
+		push @{ $self->{gated} }, $ticks[-1];
+		$self->_await($server, 'SELECT ' . $gate->backend . ' = ANY (pg_blocking_pids(' . $caller->backend . '))');
 	}
 	$operation->();
-	my $from = time;
+	$_->{ended} = time foreach @ticks;
 	$gate->query('SELECT pg_advisory_unlock(1)');
-	$self->_record($server, 'job', $from, $_->wait // 'ERROR:  no answer') foreach @callers;
 	return;
 }
 
@@ -137,8 +138,12 @@ sub finish
 	my %due = map { ($_->{job} => 1) } @{ $self->{gated} };
 	$due{$_} = 1 + int(($end - $self->{first}) / $period{$_}) foreach @{ $self->{jobs} };
 
-	# If the first call has not recorded its tick, this one repeats it.
-	$self->_call($_->{server}, 'job', $_->{call}) foreach @{ $self->{gated} };
+	foreach my $tick (@{ $self->{gated} })
+	{
+		$self->_record($tick->{server}, 'job', $tick->{ended}, $tick->{caller}->wait // 'ERROR:  no answer', $tick->{ended});
+		# If the first call has not recorded its tick, this one repeats it.
+		poll(sub { defined $self->_call($tick->{server}, 'job', $tick->{call}) });
+	}
 	poll(sub { sleep 0.3; return !any { $self->_count_ticks($_, $due{$_})->{missed} } keys %due });
 	write_file("$self->{directory}/stop", '');
 	foreach my $server (@{ $self->{servers} })
@@ -230,9 +235,9 @@ sub _append
 # Record the error in psql's output, if there is one. Returns whether there is none.
 sub _record
 {
-	my ($self, $server, $kind, $from, $output) = @_;
+	my ($self, $server, $kind, $from, $output, $to) = @_;
 	my ($error) = $output =~ /(?:ERROR:  |FATAL:  |error: )(.*)/ or return 1;
-	$self->_append({ server => $server->name, kind => $kind, from => $from, to => time, error => $error });
+	$self->_append({ server => $server->name, kind => $kind, from => $from, to => $to // time, error => $error });
 	return 0;
 }
 

@@ -4,8 +4,8 @@
 # A busy machine can exceed the limit of a try, or the rest of a lease. So a scenario is repeated until one
 # attempt has no fault. Two holders, or a repeated tick in a target, fail at once.
 #
-# ROUTINE_ONLY is a pattern for the names of the scenarios. test/long/routine also sets ROUTINE_TIMEOUT and
-# ROUTINE_RESULTS. All scenarios then run once with that session timeout, and their results go to that file.
+# ROUTINE_ONLY is a pattern for the names of the scenarios. test/long/routine also sets ROUTINE_TIMEOUTS and
+# ROUTINE_RESULTS. All scenarios then run once with each of those timeouts, and their results go to that file.
 
 use strict;
 use warnings;
@@ -20,7 +20,7 @@ my $results = $ENV{ROUTINE_RESULTS};
 my $only = $ENV{ROUTINE_ONLY} || '.';
 die "no scenario matches $only\n" unless grep { $_->{name} =~ /$only/ && ($results || $_->{short}) } @ZkRoutine::SCENARIOS;
 
-foreach my $timeout ($results ? $ENV{ROUTINE_TIMEOUT} : (10, 60))
+foreach my $timeout ($results ? split(' ', $ENV{ROUTINE_TIMEOUTS}) : (10, 60))
 {
 	my @scenarios = grep { $_->{name} =~ /$only/ && ($results || ($_->{short} // 0) == $timeout) } @ZkRoutine::SCENARIOS or next;
 	ZkRoutine::set_up($timeout);
