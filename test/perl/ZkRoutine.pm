@@ -37,18 +37,18 @@ our @SCENARIOS = (
 	{ name => 'reset', run => sub { reset_during_ticks() foreach 1 .. 3 } },
 	{ name => 'leader moves', short => 10, run => \&move_leadership },
 	{ name => 'rolling restart', run => sub { restart($zk->followers, $zk->leader) } },
-	{ name => 'silent node', run => sub { silence(node_in_use($servers[0]), 1); sleep 4 } },
+	{ name => 'silent node', run => \&silence_during_ticks },
 	{ name => 'nonvoter', run => sub { list_nonvoter(); reset_connections() foreach 1 .. 4 } },
 	{ name => 'member replaced', run => \&replace_member },
 	{ name => 'distant', healthy => 1, run => sub { move_away(); sleep 10 } },
-	{ name => 'pause', run => \&pause_worker },
+	{ name => 'pause', run => sub { pause_worker(qw(local target shell)) } },
 	{ name => 'distant, reset', short => 10, run => sub { move_away(); reset_connections() foreach 1 .. 3 } },
 	{ name => 'distant, restart', run => sub { move_away(); restart($zk->followers, $zk->leader) } },
 	{
 		name => 'silent, pause',
 		short => 10,
 		prepare => \&find_next_node,
-		run => sub { my ($next) = @_; silence($next); pause_worker() },
+		run => sub { my ($next) = @_; silence($next); pause_worker(qw(local target)) },
 	},
 	{
 		name => 'nonvoter, silent, reset',
@@ -155,12 +155,19 @@ sub node_in_use
 # ---------------------------------------------------------------------
 # Operations
 
-# Run $cause. The outage of each affected server lasts until its next heartbeat is answered.
+# Run $cause, which begins an outage of the affected servers.
 sub with_outage
 {
 	my ($affected, $cause) = @_;
 	my $from = time;
 	$cause->();
+	return end_outage($affected, $from);
+}
+
+# An outage lasts until the server's next heartbeat is answered.
+sub end_outage
+{
+	my ($affected, $from) = @_;
 	my $since = time;
 	foreach my $server (@$affected)
 	{
@@ -236,15 +243,24 @@ sub reset_connections
 sub reset_during_ticks
 {
 	my ($check) = @_;
-	return $workload->during_ticks($servers[0], sub { reset_connections($check) });
+	return $workload->during_ticks($servers[0], [qw(local target)], sub { reset_connections($check) });
 }
 
 # The worker leaves a silent node after T/4 ("Timeouts" in etcd.md and zookeeper.md).
 sub silence
 {
-	my ($node, $during_ticks) = @_;
-	my $freeze = sub { $zk->proxy($node, 'freeze') };
-	return with_outage(users_of($node), $during_ticks ? sub { $workload->during_ticks($servers[0], $freeze) } : $freeze);
+	my ($node) = @_;
+	return with_outage(users_of($node), sub { $zk->proxy($node, 'freeze') });
+}
+
+sub silence_during_ticks
+{
+	my $node = node_in_use($servers[0]);
+	my ($users, $from) = (users_of($node));
+	$workload->during_ticks($servers[0], [qw(local target shell)], sub { $from = time; $zk->proxy($node, 'freeze') });
+	end_outage($users, $from);
+	sleep 3;
+	return;
 }
 
 # The end of a follower is an outage for its clients, and that of the leader for all ("Timeouts" again).
@@ -292,18 +308,18 @@ sub replace_member
 	return;
 }
 
-# Stop the first server's worker for 0.55 T. "Timeouts" says that a transaction survives a longer outage.
+# Stop the first server's worker for 0.55 T, during ticks of these kinds. "Timeouts" says that a
+# transaction survives a longer outage.
 sub pause_worker
 {
+	my (@kinds) = @_;
 	my $server = $servers[0];
 	my $worker = session_value($server, 'worker_pid');
-	my $pause = sub {
-		$workload->during_ticks($server, sub { kill 'STOP', $worker });
-		sleep 0.55 * $timeout;
-		kill 'CONT', $worker;
-	};
-	wait_for_full_lease($server);
-	with_outage([$server], $pause);
+	my $from;
+	$workload->during_ticks($server, \@kinds, sub { wait_for_full_lease($server); $from = time; kill 'STOP', $worker });
+	sleep 0.55 * $timeout;
+	kill 'CONT', $worker;
+	end_outage([$server], $from);
 	sleep 3;
 	return;
 }

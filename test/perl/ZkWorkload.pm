@@ -33,7 +33,7 @@ use ZkRun;
 use ZkTest;
 
 # The seconds between the ticks of each job. A tick of zklock-run includes the grace period.
-my %period = (local => 4, target => 4, shell => 8);
+my %period = (local => 4, target => 4, shell => 10);
 
 my $workloads = 0;
 
@@ -56,12 +56,12 @@ sub start
 	{
 		my $name = $server->name;
 		$self->_spawn($server, 1, sub { $self->_transaction($server, "long/$name", 'Inf') });
-		$self->{run}{$name} = ZkRun->start($server, qw(-q -g 4s), "$self->{prefix}/run/$name", '--',
+		$self->{run}{$name} = ZkRun->start($server, qw(-q -g 5s), "$self->{prefix}/run/$name", '--',
 			$^X, '-e', 'select undef, undef, undef, 0.2 until -e $ARGV[0]', "$self->{directory}/stop");
 	}
 	$self->_await($_, "SELECT count(*) = 2 FROM zk_locks WHERE state = 'held' AND name LIKE '$self->{prefix}/%'") foreach @servers;
 	$self->{jobs} = [ $self->{idle} ? () : sort keys %period ];
-	$self->_schedule($_, $_ eq 'target', $period{$_}) foreach @{ $self->{jobs} };
+	$self->_schedule($_, $period{$_}) foreach @{ $self->{jobs} };
 
 	foreach my $server (@servers)
 	{
@@ -71,9 +71,10 @@ sub start
 		$self->_spawn($server, 0.3, sub { $self->_transaction($server, 'shared', 0.7) });
 		$self->_spawn($server, 1, sub { $self->_transaction($server, 'free/' . $server->name, 0) });
 		$self->_spawn($server, 0.7, sub { $self->try_lock($server, 'often') });
-		$self->_spawn($server, 2, sub { $self->_call($server, 'job', $self->_run_due('local', 0, 'pg_sleep(0.5)')) });
-		$self->_spawn($server, 2, sub { $self->_call($server, 'job', $self->_run_due('target', 1, 'pg_sleep(0.5)')) });
-		$self->_spawn($server, 3, sub { $self->_run_shell_job($server) });
+		foreach my $job (@{ $self->{jobs} })
+		{
+			$self->_spawn($server, $period{$job} / 2, sub { $self->_call_job($server, $job, 'pg_sleep(0.5)') });
+		}
 	}
 	return $self;
 }
@@ -87,27 +88,24 @@ sub try_lock
 	return;
 }
 
-# Run $operation while the commands of two ticks run on the server, one with a target and one without.
-# The commands end right after it. finish() reads the results of the calls.
+# Run $operation while the server runs one tick of each of these kinds of jobs: local, target or shell.
+# Their commands end right after it. The calls are repeated, so a tick that was not recorded runs again.
 sub during_ticks
 {
-	my ($self, $server, $operation) = @_;
-	my $gate = ZkTest::Session->new($server);
+	my ($self, $server, $kinds, $operation) = @_;
+	my $gate = $self->_session($server);
 	$gate->query('SELECT pg_advisory_lock(1)');
-	my @ticks;
-	foreach my $has_target (0, 1)
+	foreach my $kind (@$kinds)
 	{
-		my $job = 'gated' . @{ $self->{gated} };
-		my $call = $self->_run_due($job, $has_target, 'pg_advisory_xact_lock_shared(1)');
-		$self->_schedule($job, $has_target, 86400);
-		my $caller = ZkTest::Session->new($server);
-		$caller->send($call);
-		push @ticks, { job => $job, server => $server, call => $call, caller => $caller };
-		push @{ $self->{gated} }, $ticks[-1];
-		$self->_await($server, 'SELECT ' . $gate->backend . ' = ANY (pg_blocking_pids(' . $caller->backend . '))');
+		my $job = "$kind-" . @{ $self->{gated} };
+		my $call = sub { return $self->_call_job($server, $job, 'pg_advisory_xact_lock_shared(1)') };
+		push @{ $self->{gated} }, $job;
+		$self->_schedule($job, 86400);
+		$self->_fork($server, sub { $self->_rest(1) until $call->() || $self->_has_stopped; $call->() });
 	}
+	my $blocked = 'SELECT count(*) FROM pg_stat_activity WHERE ' . $gate->backend . ' = ANY (pg_blocking_pids(pid))';
+	$self->_await($server, "SELECT ($blocked) = " . @$kinds);
 	$operation->();
-	$_->{ended} = time foreach @ticks;
 	$gate->query('SELECT pg_advisory_unlock(1)');
 	return;
 }
@@ -135,15 +133,9 @@ sub finish
 {
 	my ($self) = @_;
 	my $end = time;
-	my %due = map { ($_->{job} => 1) } @{ $self->{gated} };
+	my %due = map { ($_ => 1) } @{ $self->{gated} };
 	$due{$_} = 1 + int(($end - $self->{first}) / $period{$_}) foreach @{ $self->{jobs} };
 
-	foreach my $tick (@{ $self->{gated} })
-	{
-		$self->_record($tick->{server}, 'job', $tick->{ended}, $tick->{caller}->wait // 'ERROR:  no answer', $tick->{ended});
-		# If the first call has not recorded its tick, this one repeats it.
-		poll(sub { defined $self->_call($tick->{server}, 'job', $tick->{call}) });
-	}
 	poll(sub { sleep 0.3; return !any { $self->_count_ticks($_, $due{$_})->{missed} } keys %due });
 	write_file("$self->{directory}/stop", '');
 	foreach my $server (@{ $self->{servers} })
@@ -161,7 +153,7 @@ sub finish
 	{
 		my $count = $self->_count_ticks($job, $due{$job});
 		$self->_fault(missed => "job $job") foreach 1 .. $count->{missed};
-		$self->_fault($self->{has_target}{$job} ? 'unsafe' : 'repeated', "job $job ran a tick again") foreach 1 .. $count->{repeated};
+		$self->_fault($job =~ /^target/ ? 'unsafe' : 'repeated', "job $job ran a tick again") foreach 1 .. $count->{repeated};
 	}
 	foreach my $server (@{ $self->{servers} })
 	{
@@ -183,10 +175,16 @@ sub _rest
 	return;
 }
 
-# Start a process that repeats $step until the workload stops, and rests about $pause seconds in between.
+# Start a client that repeats $step until the workload stops, and rests about $pause seconds in between.
 sub _spawn
 {
 	my ($self, $server, $pause, $step) = @_;
+	return $self->_fork($server, sub { do { $step->(); $self->_rest($pause * (0.5 + rand)) } until $self->_has_stopped });
+}
+
+sub _fork
+{
+	my ($self, $server, $client) = @_;
 	$self->{parent} = $$;
 	my $pid = fork // croak "fork: $!";
 	if ($pid == 0)
@@ -195,14 +193,7 @@ sub _spawn
 		local $self->{sessions} = {};
 		local @SIG{qw(INT TERM)} = ('DEFAULT') x 2;
 		srand;
-		eval {
-			until ($self->_has_stopped)
-			{
-				$step->();
-				$self->_rest($pause * (0.5 + rand));
-			}
-			1;
-		} or $self->_record($server, 'client', time, "ERROR:  $@");
+		eval { $client->(); 1 } or $self->_record($server, 'client', time, "ERROR:  $@");
 		$_->quit foreach values %{ $self->{sessions} };
 		POSIX::_exit(0);
 	}
@@ -235,9 +226,9 @@ sub _append
 # Record the error in psql's output, if there is one. Returns whether there is none.
 sub _record
 {
-	my ($self, $server, $kind, $from, $output, $to) = @_;
+	my ($self, $server, $kind, $from, $output) = @_;
 	my ($error) = $output =~ /(?:ERROR:  |FATAL:  |error: )(.*)/ or return 1;
-	$self->_append({ server => $server->name, kind => $kind, from => $from, to => $to // time, error => $error });
+	$self->_append({ server => $server->name, kind => $kind, from => $from, to => time, error => $error });
 	return 0;
 }
 
@@ -262,7 +253,7 @@ sub _transaction
 {
 	my ($self, $server, $lock, $seconds) = @_;
 	my %grant = (lock => $lock, asked => time);
-	($grant{token}) = ($self->_call($server, 'waiter', "BEGIN; SELECT zk_xact_lock_acquire('$self->{prefix}/$lock')") // '') =~ /^(\d+)$/m;
+	($grant{token}) = ($self->_call($server, 'waiter', "BEGIN; SELECT zk_xact_lock_acquire('$self->{prefix}/$lock', timeout => '1 h')") // '') =~ /^(\d+)$/m;
 	$grant{granted} = time;
 	if ($grant{token} && defined $self->_call($server, 'holder', 'INSERT INTO work DEFAULT VALUES'))
 	{
@@ -278,31 +269,31 @@ sub _transaction
 # Every tick stays open, so a slow machine misses none.
 sub _schedule
 {
-	my ($self, $job, $has_target, $seconds) = @_;
-	my $mode = $has_target ? 'target' : 'retry';
+	my ($self, $job, $seconds) = @_;
+	my $mode = $job =~ /^target/ ? 'target' : 'retry';
 	my $sql = "SELECT zk_job_schedule('$self->{prefix}/$job', '$seconds seconds', 'UTC', '$mode', '1 day', first_at => to_timestamp($self->{first}))";
-	$self->{has_target}{$job} = $has_target;
 	poll(sub { defined $self->_call($self->{servers}[0], 'job', $sql) }) or croak "job $job is not scheduled";
 	return;
 }
 
-sub _run_due
+# Call a job, whose name begins with its kind. A tick selects $work on the server, and then writes to
+# the ledger. Returns whether the call has succeeded.
+sub _call_job
 {
-	my ($self, $job, $has_target, $work) = @_;
-	my $name = "$self->{prefix}/$job";
-	return "CALL zk_job_run_due('$name', \$\$SELECT $work; INSERT INTO ledger.entry VALUES ('$name', \$1)\$\$"
-	  . ($has_target ? q{, 'ledger.zk_fence_remote')} : ')');
-}
-
-sub _run_shell_job
-{
-	my ($self, $server) = @_;
-	my ($name, $from) = ("$self->{prefix}/shell", time);
-	my @command = ('sh', '-c', q{psql -Xq -d "$1" -c "INSERT INTO entry VALUES ('$2', '$ZKLOCK_TICK')"}, 'sh', $self->{ledger}->connstr('postgres'), $name);
-	IPC::Run::run([ qw(zklock-run -q -g 2s -d), $server->connstr('postgres'), '--job', $name, '--', @command ],
-		'<', '/dev/null', '>&', \my $output, IPC::Run::timeout($PostgreSQL::Test::Utils::timeout_default));
-	$self->_record_exit($server, 'job', $from, $? & 127 ? 'signal ' . ($? & 127) : $? >> 8, $output);
-	return;
+	my ($self, $server, $job, $work) = @_;
+	my ($name, $from) = ("$self->{prefix}/$job", time);
+	if ($job !~ /^shell/)
+	{
+		my $target = $job =~ /^target/ ? q{'ledger.zk_fence_remote'} : 'NULL';
+		my $command = "SELECT $work; INSERT INTO ledger.entry VALUES ('$name', \$1)";
+		return defined $self->_call($server, 'job', "CALL zk_job_run_due('$name', \$\$$command\$\$, $target)");
+	}
+	my $database = $server->connstr('postgres');
+	my $command = qq{exec psql -Xq -d "$database" -c "SELECT $work; INSERT INTO ledger.entry VALUES ('$name', '\$ZKLOCK_TICK')"};
+	# The periodic job has no time for the default grace period.
+	IPC::Run::run([ 'zklock-run', '-q', $period{$job} ? qw(-g 4s) : (), '-d', $database, '--job', $name, '--', 'sh', '-c', $command ],
+		'<', '/dev/null', '>', '/dev/null', '2>', \my $output, IPC::Run::timeout($PostgreSQL::Test::Utils::timeout_default));
+	return $self->_record_exit($server, 'job', $from, $? & 127 ? 'signal ' . ($? & 127) : $? >> 8, $output);
 }
 
 # ---------------------------------------------------------------------
