@@ -48,6 +48,7 @@ sub start
 		first => int time,
 		outages => [],
 		gated => [],
+		gated_callers => [],
 	}, $class;
 	my @servers = @{ $self->{servers} };
 	$self->{log_start}{ $_->name } = -s $_->logfile foreach @servers;
@@ -101,7 +102,8 @@ sub during_ticks
 		my $call = sub { return $self->_call_job($server, $job, 'pg_advisory_xact_lock_shared(1)') };
 		push @{ $self->{gated} }, $job;
 		$self->_schedule($job, 86400);
-		$self->_fork($server, sub { $self->_rest(1) until $call->() || $self->_has_stopped; $call->() });
+		my $until_success = sub { poll(sub { $call->() or sleep(1) && 0 }) or croak "job $job keeps failing" };
+		push @{ $self->{gated_callers} }, $self->_fork($server, sub { $until_success->() foreach 1, 2 });
 	}
 	my $blocked = 'SELECT count(*) FROM pg_stat_activity WHERE ' . $gate->backend . ' = ANY (pg_blocking_pids(pid))';
 	$self->_await($server, "SELECT ($blocked) = " . @$kinds);
@@ -136,6 +138,7 @@ sub finish
 	my %due = map { ($_ => 1) } @{ $self->{gated} };
 	$due{$_} = 1 + int(($end - $self->{first}) / $period{$_}) foreach @{ $self->{jobs} };
 
+	waitpid $_, 0 foreach @{ $self->{gated_callers} };
 	poll(sub { sleep 0.3; return !any { $self->_count_ticks($_, $due{$_})->{missed} } keys %due });
 	write_file("$self->{directory}/stop", '');
 	foreach my $server (@{ $self->{servers} })
@@ -179,9 +182,12 @@ sub _rest
 sub _spawn
 {
 	my ($self, $server, $pause, $step) = @_;
-	return $self->_fork($server, sub { do { $step->(); $self->_rest($pause * (0.5 + rand)) } until $self->_has_stopped });
+	my $client = sub { do { $step->(); $self->_rest($pause * (0.5 + rand)) } until $self->_has_stopped };
+	push @{ $self->{clients} }, $self->_fork($server, $client);
+	return;
 }
 
+# Run $client in a new process, and return its ID.
 sub _fork
 {
 	my ($self, $server, $client) = @_;
@@ -197,8 +203,7 @@ sub _fork
 		$_->quit foreach values %{ $self->{sessions} };
 		POSIX::_exit(0);
 	}
-	push @{ $self->{clients} }, $pid;
-	return;
+	return $pid;
 }
 
 # This process's connection to a server. One that has ended is replaced.
