@@ -120,7 +120,7 @@ sim_view(const World *w, Row *row)
 	row->record = w->record;
 	if (!attempt_runs(w))
 		zkl_status_abandon(&row->record);
-	zkl_status_settle_extra(&row->record);
+	zkl_status_settle_added(&row->record);
 	row->state = zkl_status_state(&row->record, &calendar, w->is.now);
 	row->next_tick = zkl_status_next_tick(&row->record, &calendar, w->is.now);
 }
@@ -223,7 +223,7 @@ warn_of_gap(World *w)
 	const ZklProgress *progress = &w->attempt.progress;
 	bool		first_run = progress->last == NONE && progress->unfinished == NONE && progress->skipped_to == NONE;
 
-	if (first_run || plan->abandoned != NONE || plan->abandoned_extra != NONE || plan->skipped > 0)
+	if (first_run || plan->abandoned != NONE || plan->abandoned_added != NONE || plan->skipped > 0)
 		for (int i = 0; w->ticks[i].at < plan->tick; i++)
 			w->ticks[i].owed = false;
 }
@@ -585,7 +585,7 @@ uint64_t
 sim_hash_record(const ZklRecord *r)
 {
 	int64_t		fields[] = {
-		r->schedule[0], r->mode, r->max_delay, r->timeout, r->first_at, r->skipped_to, r->floor, r->extra, r->paused,
+		r->schedule[0], r->mode, r->max_delay, r->timeout, r->first_at, r->skipped_to, r->floor, r->added, r->paused,
 		r->retry_delay, r->max_attempts, r->last_tick, r->token, r->tick, r->caller[0], r->started_at, r->unreported,
 		r->unreported ? r->attempt_timeout : 0, r->duration, r->failures, r->tried, r->tried_tick, r->found_dead_at,
 		r->error_token, r->error_at, r->owner, r->turns.deadline, r->turns.tick

@@ -258,7 +258,7 @@ is_given_up(const World *w, const Row *row, const Tick *tick)
 	if (!w->is.exists)
 		return true;
 	if (tick->added)
-		return tick->at != row->record.extra;
+		return tick->at != row->record.added;
 	return tick->at <= zkl_status_position(&row->record) || !zkl_calendar_has_tick(&calendar, tick->at);
 }
 

@@ -74,7 +74,7 @@ test_longest(void)
 		.mode = ZKL_JOB_NO_RETRY, .max_delay = INT64_MAX, .timeout = INT64_MAX, .first_at = far, .skipped_to = far,
 		.paused = true, .last_tick = far, .token = INT64_MAX, .tick = far, .started_at = far, .unreported = true,
 		.duration = INT64_MAX, .failures = INT64_MAX, .error_token = INT64_MAX, .error_at = far,
-		.turns = {.n = ZKL_TURNS_CALLERS, .deadline = far, .tick = far}, .extra = NONE, .tried_tick = NONE, .found_dead_at = NONE,
+		.turns = {.n = ZKL_TURNS_CALLERS, .deadline = far, .tick = far}, .added = NONE, .tried_tick = NONE, .found_dead_at = NONE,
 		.floor = NONE, .attempt_timeout = INT64_MAX
 	};
 	char		text[ZKL_RECORD_SIZE];
@@ -92,11 +92,11 @@ test_longest(void)
 	CHECK_STR(rewritten(text), text, "and is not cut again");
 
 	record.mode = ZKL_JOB_TARGET;
-	record.extra = record.tried_tick = record.found_dead_at = record.floor = far;
+	record.added = record.tried_tick = record.found_dead_at = record.floor = far;
 	record.attempt_timeout = 1;
 	record.retry_delay = record.max_attempts = record.tried = record.owner = INT64_MAX;
 	len = zkl_record_write(&record, text);
-	CHECK(len < ZKL_RECORD_SIZE && len == strlen(text) && read_text(text, &record) && record.extra == far,
+	CHECK(len < ZKL_RECORD_SIZE && len == strlen(text) && read_text(text, &record) && record.added == far,
 		  "with the later keys it still fits, and keeps an added tick");
 }
 
@@ -292,7 +292,7 @@ test_retry_settings(void)
 static void
 test_added_tick(void)
 {
-	ZklProgress progress = {.last = NONE, .unfinished = NONE, .skipped_to = MINUTE, .has_extra = true};
+	ZklProgress progress = {.last = NONE, .unfinished = NONE, .skipped_to = MINUTE, .has_added = true};
 	ZklRecord	record;
 
 	CHECK_INT(zkl_calendar_plan(&hourly, &progress, true, 2 * HOUR, 2 * HOUR).tick, MINUTE, "an added tick runs before later ones");
@@ -306,11 +306,11 @@ test_added_tick(void)
 	CHECK_INT(zkl_calendar_plan(&hourly, &progress, true, HOUR, HOUR).tick, HOUR, "and not when it is done");
 
 	(void) read_text("{\"mode\":\"retry\",\"schedule\":\"1 hour\",\"zone\":\"UTC\"}", &record);
-	record.extra = record.skipped_to = MINUTE;
+	record.added = record.skipped_to = MINUTE;
 	CHECK_STR(zkl_status_state(&record, &hourly, 11 * MINUTE).name, "overdue", "it can be overdue");
 	record.tick = record.last_tick = HOUR;
-	zkl_status_settle_extra(&record);
-	CHECK(record.extra == NONE && strstr(record.error, "added tick") != NULL, "a later tick of version 1.2 leaves a text");
+	zkl_status_settle_added(&record);
+	CHECK(record.added == NONE && strstr(record.error, "added tick") != NULL, "a later tick of version 1.2 leaves a text");
 }
 
 /* An older server changes the record without knowing these keys. */
@@ -325,7 +325,7 @@ test_later_keys(void)
 	CHECK(read_text(RUNNING ",\"limit\":\"8:3\"}", &record) && record.attempt_timeout == 3, "an attempt has its own timeout");
 	CHECK(read_text(RUNNING ",\"limit\":\"7:3\"}", &record) && record.attempt_timeout == 5, "but not that of an earlier one");
 	CHECK(read_text(RUNNING "}", &record) && record.attempt_timeout == 5, "by default it has the job's");
-	CHECK(read_text(RUNNING ",\"skipped\":2,\"extra\":1}", &record) && record.extra == NONE, "a later skip has canceled an added tick");
+	CHECK(read_text(RUNNING ",\"skipped\":2,\"extra\":1}", &record) && record.added == NONE, "a later skip has canceled an added tick");
 	for (size_t i = 0; i < sizeof(invalid) / sizeof(*invalid); i++)
 		CHECK(!read_text(zkl_status_format(RUNNING ",\"limit\":%s}", invalid[i]), &record), "the limit %s is refused", invalid[i]);
 }

@@ -290,9 +290,9 @@ zkl_attempt_warn_of_gap(const ZklAttempt *attempt)
 	if (plan->abandoned != DT_NOBEGIN)
 		ereport(WARNING,
 				(errmsg("job \"%s\" abandons its unfinished tick %s", attempt->name, timestamptz_to_str(plan->abandoned))));
-	if (plan->abandoned_extra != DT_NOBEGIN)
+	if (plan->abandoned_added != DT_NOBEGIN)
 		ereport(WARNING,
-				(errmsg("job \"%s\" abandons its added tick %s", attempt->name, timestamptz_to_str(plan->abandoned_extra))));
+				(errmsg("job \"%s\" abandons its added tick %s", attempt->name, timestamptz_to_str(plan->abandoned_added))));
 	if (plan->skipped > 0)
 		ereport(WARNING,
 				(attempt->call.calendar.pattern.is_cron && plan->skipped == ZKL_CALENDAR_MAX_COUNT ?

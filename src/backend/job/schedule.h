@@ -1,7 +1,8 @@
 /*-------------------------------------------------------------------------
  *
  * schedule.h
- *	  Build a calendar from the arguments of zk_job_run (schedule.c), or from a job record (stored.c).
+ *	  Build a calendar from the arguments of zk_job_run (schedule.c), or from a job record
+ *	  (stored_schedule.c).
  *
  * Copyright (c) 2026, zklock developers
  *

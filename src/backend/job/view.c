@@ -122,7 +122,7 @@ put_item(FunctionCallInfo fcinfo, const ZklListItem *item)
 	store.exists = true;
 	store.invalid = !zkl_record_read(item->data, item->len, &store.record);
 	check_attempt(&store);
-	zkl_status_settle_extra(&store.record);
+	zkl_status_settle_added(&store.record);
 	if (store.exists)
 		put_job(fcinfo, &store);
 }

@@ -309,12 +309,12 @@ ZklPlan
 zkl_calendar_plan(const ZklCalendar *calendar, const ZklProgress *progress, bool retry,
 				  int64_t now, int64_t horizon)
 {
-	ZklPlan		plan = {.verdict = ZKL_VERDICT_NOT_DUE, .abandoned = ZKL_CALENDAR_NONE, .abandoned_extra = ZKL_CALENDAR_NONE};
+	ZklPlan		plan = {.verdict = ZKL_VERDICT_NOT_DUE, .abandoned = ZKL_CALENDAR_NONE, .abandoned_added = ZKL_CALENDAR_NONE};
 	bool		has_unfinished = progress->unfinished != ZKL_CALENDAR_NONE;
 	int64_t		record = has_unfinished ? progress->unfinished : progress->last;
 	int64_t		newest = zkl_earlier(horizon, now);
 	int64_t		after = progress->skipped_to;
-	bool		extra_is_due = progress->has_extra && after <= newest && progress->last < after && progress->unfinished < after + retry;
+	bool		added_is_due = progress->has_added && after <= newest && progress->last < after && progress->unfinished < after + retry;
 	int64_t		tick;
 
 	/*
@@ -331,9 +331,9 @@ zkl_calendar_plan(const ZklCalendar *calendar, const ZklProgress *progress, bool
 		}
 		after = has_unfinished && retry ? record - 1 : record;
 	}
-	if (!extra_is_due && zkl_calendar_next(calendar, after) > newest)
+	if (!added_is_due && zkl_calendar_next(calendar, after) > newest)
 		return plan;
-	tick = extra_is_due && zkl_calendar_closes_at(calendar, after) > now ? after : zkl_calendar_next_open(calendar, after, now);
+	tick = added_is_due && zkl_calendar_closes_at(calendar, after) > now ? after : zkl_calendar_next_open(calendar, after, now);
 	if (tick > newest)
 	{
 		plan.verdict = ZKL_VERDICT_TOO_LATE;
@@ -343,8 +343,8 @@ zkl_calendar_plan(const ZklCalendar *calendar, const ZklProgress *progress, bool
 	plan.tick = tick;
 	if (progress->unfinished > progress->skipped_to && tick > progress->unfinished)
 		plan.abandoned = progress->unfinished;
-	if (progress->has_extra && tick > progress->skipped_to)
-		plan.abandoned_extra = progress->skipped_to;
+	if (progress->has_added && tick > progress->skipped_to)
+		plan.abandoned_added = progress->skipped_to;
 	after = zkl_later(after, record);
 	if (after != ZKL_CALENDAR_NONE && tick > after)
 		plan.skipped = count_between(calendar, after, tick);

@@ -64,7 +64,7 @@ typedef struct ZklProgress
 	int64_t		last;			/* the latest tick that must not run again */
 	int64_t		unfinished;		/* a later tick that has started */
 	int64_t		skipped_to;		/* no tick at or before this instant runs */
-	bool		has_extra;		/* except for an added tick at skipped_to */
+	bool		has_added;		/* skipped_to is an added tick, which does run */
 } ZklProgress;
 
 typedef enum ZklVerdict
@@ -82,7 +82,7 @@ typedef struct ZklPlan
 	int64_t		tick;
 	int64_t		skipped;		/* ticks between the recorded one and this one */
 	int64_t		abandoned;		/* the unfinished tick, if this one passes it */
-	int64_t		abandoned_extra;	/* likewise the added tick */
+	int64_t		abandoned_added;	/* likewise the added tick */
 } ZklPlan;
 
 static inline int64_t

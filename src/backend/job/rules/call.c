@@ -11,8 +11,6 @@
 
 #include <string.h>
 
-#define NO_ROW_TEXT	" and has no row for the job; record its last tick there with zk_fence_once_reset"
-
 void
 zkl_call_init(ZklCall *call, ZklShowInstant show)
 {
@@ -22,7 +20,7 @@ zkl_call_init(ZklCall *call, ZklShowInstant show)
 	call->show = show;
 }
 
-/* Another mode would keep the progress elsewhere, or by other rules, and could repeat ticks. */
+/* A call in another mode could repeat ticks, because each mode records them in its own way. */
 bool
 zkl_call_join(ZklCall *call, const ZklRecord *record)
 {
@@ -39,7 +37,7 @@ static bool
 make_plan(ZklCall *call, const ZklRecord *record, int64_t skipped_to)
 {
 	call->progress.skipped_to = skipped_to;
-	call->progress.has_extra = call->uses_stored && zkl_status_has_extra(record);
+	call->progress.has_added = call->uses_stored && zkl_status_has_added(record);
 	call->plan = zkl_calendar_plan(&call->calendar, &call->progress, call->mode != ZKL_JOB_NO_RETRY, call->now, call->horizon);
 	call->outcome = call->plan.verdict == ZKL_VERDICT_TOO_LATE ? "too late" : "not due";
 	call->error = call->plan.verdict == ZKL_VERDICT_OFF_SCHEDULE ? ZKL_CALL_OFF_SCHEDULE : ZKL_CALL_OK;
@@ -75,7 +73,7 @@ target_is_behind(const ZklCall *call, const ZklRecord *record)
 	return call->has_target && record->mode == ZKL_JOB_TARGET && call->progress.last < record->last_tick;
 }
 
-/* A change of mode skips the ticks of the old one. */
+/* A change of mode excludes the ticks of the old mode, so a tick that is not excluded ran in the target. */
 bool
 zkl_call_needs_claimed(const ZklCall *call, const ZklRecord *record)
 {
@@ -112,7 +110,7 @@ zkl_call_missed_tick(const ZklCall *call)
 {
 	int64_t		tick = zkl_calendar_latest(&call->calendar, zkl_earlier(call->now, call->horizon));
 
-	return call->progress.has_extra ? zkl_later(tick, call->progress.skipped_to) : tick;
+	return call->progress.has_added ? zkl_later(tick, call->progress.skipped_to) : tick;
 }
 
 /* Says why the job is overdue, unless an error already does. */
@@ -127,8 +125,12 @@ note_missed_tick(const ZklCall *call, ZklRecord *record)
 }
 
 /*
- * A target without a row for the job may have the work of the finished ticks, so none of them may run.
- * An idle call says so only once. Only a refusal replaces the error of an attempt that followed the text.
+ * Returns whether the planned tick may run in a target that has no row for the job. That target may have
+ * the work of the finished ticks, so they are refused. Later ticks can run.
+ *
+ * The missing row is noted in the record's error, with two exceptions. A call that has nothing to run does
+ * not repeat the note. And if an attempt has failed since the note, its error is kept, unless this call
+ * is refused.
  */
 static bool
 may_run_unmarked(ZklCall *call, ZklRecord *record, bool runs)
@@ -136,13 +138,13 @@ may_run_unmarked(ZklCall *call, ZklRecord *record, bool runs)
 	bool		refuses = runs && call->plan.tick <= record->last_tick;
 	bool		keeps_error = !refuses && record->owner != 0 && (record->failures > 0 || record->unreported);
 
-	if (!runs && record->error_at > record->started_at && strstr(record->error, NO_ROW_TEXT) != NULL)
+	if (!runs && record->error_at > record->started_at && strstr(record->error, ZKL_NO_ROW_TEXT) != NULL)
 		return false;
 	if (call->reading == ZKL_READING_CURRENT || keeps_error)
 		call->lacked = record->last_tick;
 	if (!keeps_error)
 		zkl_status_note_lack(record, zkl_turns_caller(call->caller),
-							 zkl_status_format("%s: " ZKL_LACK_TEXT NO_ROW_TEXT, call->caller, call->show(record->last_tick)), call->now);
+							 zkl_status_format("%s: " ZKL_LACK_TEXT ZKL_NO_ROW_TEXT, call->caller, call->show(record->last_tick)), call->now);
 	if (refuses)
 		call->error = ZKL_CALL_NO_ROW;
 	return runs && call->error == ZKL_CALL_OK;
@@ -169,7 +171,7 @@ choose_tick(ZklCall *call, ZklRecord *record)
 	if (call->plan.verdict == ZKL_VERDICT_TOO_LATE)
 		note_missed_tick(call, record);
 
-	/* Only now, because the record's last tick belonged to its old mode. */
+	/* The steps above needed the mode in which the last tick was done. */
 	if (!scheduled)
 		record->mode = call->mode;
 	return runs;
@@ -211,8 +213,9 @@ has_turn(ZklCall *call, ZklRecord *record)
 }
 
 /*
- * A failed tick is over at once in mode "no retry", and at max_attempts. The other callers then find
- * nothing due, so they must begin to wait without an open tick.
+ * Registers a caller that has found no open tick as waiting, if the job is failing. In mode "no retry",
+ * and at max_attempts, a failed tick is over at once. The other callers would otherwise never be
+ * answered "busy", and the broken caller would take the next tick too.
  */
 static void
 wait_for_later_tick(const ZklCall *call, ZklRecord *record)
@@ -225,8 +228,8 @@ wait_for_later_tick(const ZklCall *call, ZklRecord *record)
 }
 
 /*
- * A caller yields without the lock, which it would keep from the waiting one. But only the lock
- * tells whether an unreported attempt has ended.
+ * A caller that must yield does not try the lock, because it would keep it from the waiting caller.
+ * After an unreported attempt it does try, because only the lock tells whether that attempt has ended.
  */
 bool
 zkl_call_before_lock(ZklCall *call, ZklRecord *record)

@@ -50,7 +50,8 @@ typedef struct ZklCall
 	ZklReading	reading;
 	ZklProgress progress;
 	bool		has_row;		/* the target has one for the job */
-	int64_t		claimed;		/* if needed: the tick record's latest tick */
+	int64_t		claimed;		/* the tick record's latest tick; read only if
+								 * zkl_call_needs_claimed() */
 	int64_t		now;
 
 	/* The verdict. */
@@ -75,10 +76,13 @@ zkl_call_needs_progress(const ZklCall *call, const ZklRecord *record)
 	return !record->paused || !call->has_target;
 }
 
-/* After the progress was read: can the last tick that the target lacks be one of an earlier mode? */
+/*
+ * Must the caller also read the tick record? That is so if the target lacks the last tick, and that tick
+ * may have run in an earlier mode. The progress must have been read.
+ */
 extern bool zkl_call_needs_claimed(const ZklCall *call, const ZklRecord *record);
 
-/* For a call that has its calendar: does the progress show that it need not read the job record? */
+/* Does the progress alone show that no tick is open? The call must have its calendar already. */
 extern bool zkl_call_is_idle(ZklCall *call, const ZklRecord *record);
 
 /* Returns true if the caller is to try the lock. */
@@ -88,8 +92,9 @@ extern bool zkl_call_before_lock(ZklCall *call, ZklRecord *record);
 extern void zkl_call_found_busy(ZklCall *call, ZklRecord *record);
 
 /*
- * Starts an attempt if the caller may make one. The lock must be certain after the reads, so that no
- * later holder has written what was read. Returns false if the caller must decide again after its write.
+ * Starts an attempt if the caller may make one. The caller must have checked its lock after the reads,
+ * which proves that no later holder has written what it read. Returns false if max_attempts has skipped
+ * a tick; the caller then writes the record, and calls again.
  */
 extern bool zkl_call_under_lock(ZklCall *call, ZklRecord *record);
 

@@ -29,7 +29,7 @@ refresh(const ZklChange *change, ZklRecord *record)
 		zkl_status_abandon(record);
 	if (record->mode != ZKL_JOB_TARGET)
 		zkl_status_correct(record, change->last, 0, change->now);
-	zkl_status_settle_extra(record);
+	zkl_status_settle_added(record);
 }
 
 /* Returns the instant after which the ticks are neither over nor skipped. */
@@ -64,8 +64,8 @@ has_same_ticks(const ZklRecord *a, const ZklRecord *b)
 }
 
 /*
- * Returns the latest tick up to "limit" that the progress can have and the calendar lacks. Such a tick
- * was added, or belongs to an earlier schedule. It stops every call unless a skip covers it.
+ * Returns the latest foreign tick up to "limit" that the progress may have, or NONE. The progress of a
+ * target is not known here, so the ticks in the job record stand for it.
  */
 static int64_t
 latest_foreign_tick(const ZklChange *change, const ZklRecord *record, const ZklCalendar *calendar, int64_t limit)
@@ -82,13 +82,14 @@ latest_foreign_tick(const ZklChange *change, const ZklRecord *record, const ZklC
 }
 
 /*
- * Sets where the ticks of another schedule begin. They must lie ahead, or they could repeat work of
- * the old ones. Another zone or mode needs first_at, because these are easily omitted by mistake.
+ * Sets where the ticks of a changed schedule begin. They must not lie in the past, or they could repeat
+ * the work of the old ticks. Returns false if first_at is needed and is missing or in the past. Another
+ * zone or mode needs it, because these arguments are easily omitted by mistake.
  */
 static bool
 replace_ticks(const ZklChange *change, ZklRecord *record, const ZklDefinition *definition)
 {
-	record->extra = NONE;
+	record->added = NONE;
 	if (!definition->has_first_at && record->mode == definition->old->mode && strcasecmp(record->zone, definition->old->zone) == 0)
 	{
 		record->skipped_to = zkl_later(change->now, zkl_later(record->skipped_to, zkl_status_started(record)));
@@ -100,42 +101,87 @@ replace_ticks(const ZklChange *change, ZklRecord *record, const ZklDefinition *d
 	return record->first_at >= definition->transaction_start;
 }
 
-/* Keeps the new ticks clear of those that have started. Returns false if one of them is open. */
-static bool
-exclude_started(ZklChange *change, ZklRecord *record, const ZklRecord *old, const ZklCalendar *calendar)
+/* Returns the latest tick that may have started before a change of mode. */
+static int64_t
+started_in_old_mode(const ZklChange *change, const ZklRecord *record, const ZklRecord *old)
 {
-	bool		to_target = record->mode == ZKL_JOB_TARGET;
-	bool		moves = to_target != (old->mode == ZKL_JOB_TARGET);
 	int64_t		started = zkl_status_started(old);
 
-	if (!change->exists && !to_target)
+	if (old->mode != ZKL_JOB_TARGET)
+		started = zkl_later(started, change->claimed);
+
+	/* An attempt of a removed schedule may yet claim any tick that is due. */
+	if (started != NONE && zkl_change_needs_lock(record, old) && change->lock_is_taken)
+		started = zkl_later(started, change->now);
+	return started;
+}
+
+/* Does the change move the progress from the tick record to the target, or back? */
+static bool
+moves_progress(const ZklRecord *record, const ZklRecord *old)
+{
+	return (record->mode == ZKL_JOB_TARGET) != (old->mode == ZKL_JOB_TARGET);
+}
+
+/* Would the new mode open a tick up to "started"? Sets the two ticks that the error names. */
+static bool
+reopens_started(ZklChange *change, const ZklRecord *record, const ZklDefinition *definition, int64_t started)
+{
+	int64_t		progress = record->mode == ZKL_JOB_TARGET ? NONE : change->last;
+
+	change->latest = started;
+	change->tick = zkl_calendar_next_open(&definition->calendar, zkl_later(record->skipped_to, progress), change->now);
+	return moves_progress(record, definition->old) && change->tick <= started;
+}
+
+/* Keeps the new mode from drawing wrong conclusions about the ticks of the old one. */
+static void
+leave_old_mode(const ZklChange *change, ZklRecord *record, const ZklRecord *old, int64_t started)
+{
+	/* The tick record lacks that tick, or does not show how it will end. */
+	if ((moves_progress(record, old) && started > change->claimed) || (old->mode == ZKL_JOB_NO_RETRY && record->unreported))
+		record->floor = zkl_later(record->floor, started);
+
+	/* The tick record has a failed tick too, which must not count as done. */
+	if (old->mode == ZKL_JOB_NO_RETRY && !record->unreported)
+		record->token = 0;
+}
+
+/* Skips the new ticks up to "started" and the floor. Even closed ones, which a longer max_delay would open. */
+static void
+skip_started(ZklRecord *record, const ZklCalendar *calendar, int64_t started)
+{
+	int64_t		up_to = zkl_later(started, record->floor);
+
+	if (zkl_calendar_next(calendar, record->skipped_to) <= up_to)
+		record->skipped_to = up_to;
+}
+
+/* Keeps the new schedule from repeating a tick that has started. Returns false if the change must be refused. */
+static bool
+exclude_started(ZklChange *change, ZklRecord *record, const ZklDefinition *definition)
+{
+	const ZklRecord *old = definition->old;
+	int64_t		started = NONE;
+
+	if (!change->exists && record->mode != ZKL_JOB_TARGET)
+	{
+		/* A new record continues from the tick record. */
 		record->last_tick = change->last;
+	}
 	else if (record->mode == old->mode)
-		started = zkl_earlier(started, zkl_status_excluded(old));
+	{
+		/* The progress is kept, so only what was excluded must stay so. */
+		started = zkl_earlier(zkl_status_started(old), zkl_status_excluded(old));
+	}
 	else
 	{
-		if (old->mode != ZKL_JOB_TARGET)
-			started = zkl_later(started, change->claimed);
-
-		/* An attempt of a removed schedule may yet claim a later tick. */
-		if (started != NONE && zkl_change_needs_lock(record, old) && change->lock_is_taken)
-			started = zkl_later(started, change->now);
-		change->latest = started;
-		change->tick = zkl_calendar_next_open(calendar, zkl_later(record->skipped_to, to_target ? NONE : change->last), change->now);
-		if (moves && change->tick <= started)
+		started = started_in_old_mode(change, record, old);
+		if (reopens_started(change, record, definition, started))
 			return false;
-		if ((moves && started > change->claimed) || (old->mode == ZKL_JOB_NO_RETRY && record->unreported))
-			record->floor = zkl_later(record->floor, started);
-
-		/* The new mode would take the record of a failed tick as done. */
-		if (old->mode == ZKL_JOB_NO_RETRY && !record->unreported)
-			record->token = 0;
+		leave_old_mode(change, record, old, started);
 	}
-
-	/* A longer max_delay must not open them later. */
-	started = zkl_later(started, record->floor);
-	if (zkl_calendar_next(calendar, record->skipped_to) <= started)
-		record->skipped_to = started;
+	skip_started(record, &definition->calendar, started);
 	return true;
 }
 
@@ -170,10 +216,10 @@ note_loss(ZklChange *change, ZklRecord *record, const ZklDefinition *definition)
 	int64_t		tick = next_given_up(change, record, definition, position(change, old));
 	bool		only_running;
 
-	if (zkl_status_has_extra(old) &&
-		(!has_same_ticks(old, record) || (zkl_calendar_closes_at(change->calendar, old->extra) > change->now &&
-										  zkl_calendar_closes_at(&definition->calendar, old->extra) <= change->now)))
-		tick = old->extra;
+	if (zkl_status_has_added(old) &&
+		(!has_same_ticks(old, record) || (zkl_calendar_closes_at(change->calendar, old->added) > change->now &&
+										  zkl_calendar_closes_at(&definition->calendar, old->added) <= change->now)))
+		tick = old->added;
 	only_running = record->unreported && record->tick == tick && next_given_up(change, record, definition, tick) == NONE;
 	change->running = only_running ? tick : NONE;
 	change->given_up = only_running ? NONE : tick;
@@ -196,7 +242,7 @@ zkl_change_schedule(ZklChange *change, ZklRecord *record, const ZklDefinition *d
 		return ZKL_CHANGE_NEEDS_FIRST_AT;
 	if (!change->attempt_runs)
 		zkl_status_abandon(record);
-	if (!exclude_started(change, record, old, &definition->calendar))
+	if (!exclude_started(change, record, definition))
 		return ZKL_CHANGE_REPEATS;
 	note_loss(change, record, definition);
 	return ZKL_CHANGE_OK;
@@ -209,18 +255,21 @@ zkl_change_unschedule(ZklChange *change, ZklRecord *record)
 
 	change->running = change->attempt_runs ? record->tick : NONE;
 	refresh(change, record);
-	change->added = zkl_status_has_extra(record) && record->extra != change->running ? record->extra : NONE;
+	change->added = zkl_status_has_added(record) && record->added != change->running ? record->added : NONE;
 	due = next_known_tick(change, record, zkl_later(position(change, record), change->running));
 	change->given_up = due <= change->now ? due : NONE;
 }
 
-/* Returns the time below which the skip must not go. The progress does not have the ticks of an earlier mode. */
+/*
+ * Returns the time below which the skip must not go. It must still cover an added or foreign tick, and
+ * the ticks of an earlier mode, which the progress does not have.
+ */
 static int64_t
 lowest_skip(const ZklChange *change, const ZklRecord *record)
 {
 	int64_t		first = zkl_calendar_next(change->calendar, NONE);
 	int64_t		unskipped = zkl_calendar_next(change->calendar, record->skipped_to);
-	int64_t		lowest = zkl_later(record->extra, latest_foreign_tick(change, record, change->calendar, record->skipped_to));
+	int64_t		lowest = zkl_later(record->added, latest_foreign_tick(change, record, change->calendar, record->skipped_to));
 
 	if (record->floor >= first && record->floor < unskipped)
 		lowest = zkl_later(lowest, record->floor);
@@ -238,8 +287,8 @@ zkl_change_skip(ZklChange *change, ZklRecord *record, int64_t up_to)
 
 	refresh(change, record);
 	lowest = lowest_skip(change, record);
-	if (zkl_status_has_extra(record) && zkl_calendar_closes_at(calendar, record->extra) > change->now)
-		change->given_up = record->extra;
+	if (zkl_status_has_added(record) && zkl_calendar_closes_at(calendar, record->added) > change->now)
+		change->given_up = record->added;
 	else if (before != up_to)
 		change->given_up = zkl_calendar_next_open(calendar, position(change, record), change->now);
 	if (change->given_up > up_to)
@@ -248,11 +297,11 @@ zkl_change_skip(ZklChange *change, ZklRecord *record, int64_t up_to)
 	/* Repeating or undoing a skip does not excuse a later tick's failure. */
 	if (up_to > before || up_to >= record->tick)
 		record->failures = record->owner = 0;
-	if (up_to >= record->extra)
-		record->extra = NONE;
+	if (up_to >= record->added)
+		record->added = NONE;
 	record->skipped_to = zkl_later(up_to, lowest);
 
-	/* The skip also marks where a changed schedule begins. */
+	/* The ticks after a foreign one may repeat the work of its schedule. */
 	if (record->skipped_to < before && lowest != NONE && !zkl_calendar_has_tick(calendar, lowest))
 	{
 		int64_t		first = zkl_calendar_next_open(calendar, zkl_status_position(record), change->now);
@@ -266,7 +315,7 @@ zkl_change_add_tick(ZklChange *change, ZklRecord *record)
 {
 	int64_t		missed;
 
-	/* The last write was executed, and the tick may be done already. */
+	/* An earlier pass of this call has added the tick, which may be done. */
 	if (change->added != NONE && record->skipped_to == change->added)
 		return ZKL_CHANGE_OK;
 	refresh(change, record);
@@ -274,16 +323,16 @@ zkl_change_add_tick(ZklChange *change, ZklRecord *record)
 		return ZKL_CHANGE_OFF_SCHEDULE;
 	change->added = change->given_up = NONE;
 	change->tick = record->unreported ? record->tick : zkl_status_next_tick(record, change->calendar, change->now);
-	if (record->unreported || change->tick <= change->now || change->tick == record->extra)
+	if (record->unreported || change->tick <= change->now || change->tick == record->added)
 		return ZKL_CHANGE_OK;
 	change->latest = zkl_later(record->skipped_to, zkl_status_started(record));
 	if (change->now <= change->latest)
 		return ZKL_CHANGE_TOO_EARLY;
-	missed = zkl_status_has_extra(record) ? record->extra : zkl_calendar_next(change->calendar, position(change, record));
+	missed = zkl_status_has_added(record) ? record->added : zkl_calendar_next(change->calendar, position(change, record));
 	change->given_up = missed <= change->now ? missed : NONE;
 	if (change->given_up != NONE)
 		note(change, record, "added a tick, and gave up the missed ticks from", missed, "on");
-	record->skipped_to = record->extra = change->tick = change->added = change->now;
+	record->skipped_to = record->added = change->tick = change->added = change->now;
 	return ZKL_CHANGE_OK;
 }
 

@@ -46,9 +46,10 @@ typedef struct ZklChange
 	int64_t		tick;			/* the subject of an error, or the result */
 	int64_t		latest;			/* with an error: the latest tick or skip */
 	int64_t		given_up;		/* the first due tick that is given up */
-	int64_t		running;		/* a tick whose attempt becomes its last one */
+	int64_t		running;		/* a running tick that will not be retried */
 	int64_t		added;			/* an added tick that is made or removed */
-	int64_t		reopened;		/* may repeat the work of another schedule */
+	int64_t		reopened;		/* the first tick that an undone skip opens
+								 * after a foreign tick */
 } ZklChange;
 
 /* The request of zk_job_schedule. */
@@ -62,7 +63,10 @@ typedef struct ZklDefinition
 
 extern void zkl_change_init(ZklChange *change, const char *user, ZklShowInstant show);
 
-/* A record that has seen no attempt can be younger than one that is running. */
+/*
+ * Must the operator find out whether the job's lock is taken? A record without an attempt does not prove
+ * that none is running, because zk_job_unschedule may have removed an earlier record during one.
+ */
 static inline bool
 zkl_change_needs_lock(const ZklRecord *record, const ZklRecord *old)
 {
@@ -78,7 +82,10 @@ extern void zkl_change_unschedule(ZklChange *change, ZklRecord *record);
 /* The others need a record with a schedule. ZKL_CALENDAR_NONE undoes every skip. */
 extern void zkl_change_skip(ZklChange *change, ZklRecord *record, int64_t up_to);
 
-/* Sets change->tick. Unless that is change->added, it is open or running, and nothing is to be written. */
+/*
+ * Adds a tick, and sets change->tick and change->added to it. If a tick is open or running already, this
+ * sets only change->tick, and the caller must not write the record.
+ */
 extern ZklChangeError zkl_change_add_tick(ZklChange *change, ZklRecord *record);
 
 extern void zkl_change_pause(ZklRecord *record, bool paused);

@@ -81,10 +81,10 @@ static const Key keys[] = {
 
 	/*
 	 * Version 1.2 keeps only 80 bytes of these, so the important ones come
-	 * first. The loss of any other than "extra" only allows more attempts, or
-	 * ends a failure earlier.
+	 * first. "extra" is the stored name of the added tick. The loss of any
+	 * other key only allows more attempts, or ends a failure earlier.
 	 */
-	{"extra", TYPE_INSTANT, AT(extra), 0},
+	{"extra", TYPE_INSTANT, AT(added), 0},
 	{"delay", TYPE_NUMBER, AT(retry_delay), ZKL_DURATION_MAX},
 	{"tries", TYPE_NUMBER, AT(max_attempts), INT32_MAX},
 	{"n", TYPE_NUMBER, AT(tried), INT32_MAX},
@@ -397,11 +397,11 @@ zkl_record_read(const char *bytes, size_t len, ZklRecord *record)
 		return false;
 	}
 
-	/* An older version keeps later keys, also when it makes them obsolete. */
+	/* An older version copies keys that it does not know, even obsolete ones. */
 	if (record->mode == ZKL_JOB_NO_RETRY)
 		zkl_record_clear_retry(record);
-	if (record->extra != record->skipped_to)
-		record->extra = ZKL_CALENDAR_NONE;
+	if (record->added != record->skipped_to)
+		record->added = ZKL_CALENDAR_NONE;
 	if (reading.limit_token == 0 || reading.limit_token != record->token)
 		record->attempt_timeout = record->timeout;
 	return true;

@@ -3,16 +3,66 @@
  * record.h
  *	  The job record: a job's schedule, its latest attempt and its callers.
  *
- * The coordinator keeps one for each job, as a JSON object; doc/internals/formats.md has the keys.
- * The files in rules/ make every decision about it. Their callers read, write and word the verdict.
+ * The coordinator keeps one record for each job, as a JSON object; doc/internals/formats.md has the
+ * keys. The files in rules/ make every decision about it, and are pure. The files in job/ read the
+ * facts, write the record, and turn the verdicts into messages.
  *
- * progress		the latest finished tick. The target has it in mode "target", and otherwise the
- *				tick record. Each is blind to the other's ticks. The job record only has a copy.
+ * TERMS
+ *
+ * tick			an instant at which the job is due. It is "open" while it may still run.
+ * added tick	a tick that zk_job_add_tick has made outside the schedule. A job has at most one.
+ * foreign tick	a tick that has started, and that the current schedule lacks. It was added, or belongs
+ *				to an earlier schedule. As the latest tick, it stops the job unless the skip covers it.
+ * progress		the latest finished tick. In mode "target" the target has it. In the other modes the
+ *				tick record has it (common/ticks.h). Neither knows the ticks of the other.
  * caller		a server or client that asks for a tick; see call.h and turns.h.
  * attempt		one start of a tick, under the job's lock; see status.h.
+ * claim		the step with which an attempt without a target puts its tick into the tick record.
+ * report		the write with which an attempt records its end. It can be lost.
  * change		a request of an operator; see change.h.
+ * skip			the instant skipped_to. No tick of the schedule up to that instant starts.
+ * floor		the latest tick that started in an earlier mode, if the progress does not show it.
  *
- * The rules, which test/unit/test_job_explorer.c checks for every short sequence of steps:
+ * AN EXAMPLE
+ *
+ * An hourly job in mode "retry" has the callers A and B.
+ *
+ *	time	event							job record					progress
+ *	09:40	zk_job_schedule					skipped_to 09:40			none
+ *	10:00	A starts tick 10:00				tick 10:00, unreported
+ *	10:01	B finds the lock taken			B waits in "turns"
+ *	10:02	A dies
+ *	10:03	B gets the lock, and so knows	failures 1, caller B
+ *			that A is gone; it starts
+ *	10:04	B finishes, and then reports	last_tick 10:00, failures 0	10:00
+ *	10:30	zk_job_add_tick					added, skipped_to 10:30
+ *	10:31	A finishes that tick, and dies	tick 10:30, unreported		10:30
+ *			before its report
+ *	10:32	B reads the progress			last_tick 10:30, no added
+ *
+ * The progress decides whether a tick is done, and last_tick is only a copy that callers correct. At
+ * the end, 10:30 is a foreign tick. The skip covers it, so the job goes on at 11:00.
+ *
+ * WHO SETS skipped_to
+ *
+ * All versions obey this one field. Every rule that excludes ticks therefore uses it, and the record
+ * does not say which rule has set it.
+ *
+ *	function					value				reason
+ *	zkl_change_skip				the operator's		to give up ticks, or to reopen them
+ *	zkl_change_schedule			now					a new job without first_at has no past ticks
+ *	replace_ticks				now					the same for a changed schedule
+ *	replace_ticks				a foreign tick		with first_at: that tick must not stop the job
+ *	skip_started				a started tick		the new ticks must not repeat its work
+ *	zkl_change_add_tick			the added tick		it will be a foreign tick
+ *	zkl_status_enforce_limit	the failed tick		it has reached max_attempts
+ *
+ * When an operator undoes the skip, lowest_skip() keeps the part that covers an added tick, a foreign
+ * tick, or a tick of an earlier mode.
+ *
+ * RULES
+ *
+ * test/unit/test_job_explorer.c checks these for every short sequence of steps:
  *
  * 1. No finished tick starts again, and in mode "no retry" no started one. The exceptions are a reset,
  *	  a loss of data in the target, and a target's ticks in another mode after zk_job_unschedule.
@@ -20,8 +70,7 @@
  * 3. When the faults end, a healthy caller runs the next tick, also behind a broken caller.
  * 4. zk_jobs hides no failure, and reports none that did not happen.
  *
- * Instants are those of calendar.h, and ZKL_CALENDAR_NONE if absent. Text is UTF-8. This file is
- * pure.
+ * Instants are those of calendar.h, and ZKL_CALENDAR_NONE if absent. Text is UTF-8.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -72,11 +121,9 @@ typedef struct ZklRecord
 
 	/* Which ticks remain. */
 	int64_t		last_tick;		/* a copy of the progress */
-	int64_t		skipped_to;		/* no regular tick up to here starts */
-	int64_t		extra;			/* an added tick that is not done; the skip
-								 * ends there */
-	int64_t		floor;			/* a tick of an earlier mode, until a later
-								 * one is done; no skip is undone below it */
+	int64_t		skipped_to;
+	int64_t		added;			/* until it is done; equal to skipped_to */
+	int64_t		floor;			/* until a later tick is done */
 
 	/* The latest attempt. */
 	int64_t		token;			/* of its lock; 0 = there was none */
@@ -88,7 +135,7 @@ typedef struct ZklRecord
 	int64_t		duration;		/* microseconds; 0 = not known */
 
 	int64_t		failures;		/* since the last success or skip */
-	int64_t		tried;			/* with max_attempts: those of tried_tick */
+	int64_t		tried;			/* with max_attempts: failures of tried_tick */
 	int64_t		tried_tick;
 	int64_t		found_dead_at;	/* with retry_delay: when an attempt was found
 								 * without its lock */
@@ -98,8 +145,9 @@ typedef struct ZklRecord
 	char		error[ZKL_ERROR_SIZE];
 
 	/*
-	 * After a target has lacked a finished tick, the hash of the caller whose
-	 * success ends the failures. 0 = that of any caller does.
+	 * Normally 0, and the success of any caller clears the failures. After a
+	 * target has lacked a finished tick, the callers may have different
+	 * targets. This is then the hash of the only caller that clears them.
 	 */
 	int64_t		owner;
 

@@ -18,8 +18,6 @@
 #define NOTE_PERIOD		(60 * ZKL_CALENDAR_SECOND)
 #define CLOCK_TOLERANCE	(60 * ZKL_CALENDAR_SECOND)
 
-#define LIMIT_TEXT		"the tick is skipped after "
-
 /* An attempt that has timed out releases its lock well within this time. */
 #define TIMEOUT_GRACE	(5 * ZKL_CALENDAR_SECOND)
 
@@ -47,17 +45,18 @@ set_error(ZklRecord *record, const char *text)
 }
 
 /*
- * In mode "no retry", a tick is recorded before its work, so the progress proves nothing. A tick
- * before first_at, or up to the floor, can be from that mode too.
+ * Does the progress show that the latest attempt has finished its work? In mode "no retry" it cannot,
+ * because a tick is recorded before its work. A tick before first_at, or up to the floor, may have
+ * started in that mode too.
  */
 static bool
 attempt_is_proven_done(const ZklRecord *record)
 {
 	return record->mode != ZKL_JOB_NO_RETRY && record->token != 0 && record->tick <= record->last_tick &&
-		record->tick > record->floor && (record->tick >= record->first_at || record->tick == record->extra);
+		record->tick > record->floor && (record->tick >= record->first_at || record->tick == record->added);
 }
 
-/* Do the failures belong to another caller? One that has stopped failing has no claim to them. */
+/* Can only another caller clear the failures? That ends when the job has not failed for a while. */
 static bool
 has_other_owner(const ZklRecord *record, uint32_t caller, int64_t now)
 {
@@ -65,14 +64,17 @@ has_other_owner(const ZklRecord *record, uint32_t caller, int64_t now)
 		(record->unreported || (record->failures > 0 && record->error_at > now - 2 * ZKL_TURNS_PATIENCE));
 }
 
-/* A tick that max_attempts has skipped can prove done, because the reply to its commit was lost. */
+/*
+ * Sets the last tick, and corrects an error that calls this tick skipped. An attempt whose reply to the
+ * commit is lost counts as failed, so max_attempts can skip a tick that is done.
+ */
 static void
 set_last_tick(ZklRecord *record, int64_t tick)
 {
-	const char *cause = strchr(record->error, ';');
+	const char *cause = strstr(record->error, ZKL_CAUSE_TEXT);
 
 	record->last_tick = tick;
-	if (tick != ZKL_CALENDAR_NONE && tick == record->tried_tick && strncmp(record->error, LIMIT_TEXT, strlen(LIMIT_TEXT)) == 0)
+	if (tick != ZKL_CALENDAR_NONE && tick == record->tried_tick && strncmp(record->error, ZKL_LIMIT_TEXT, strlen(ZKL_LIMIT_TEXT)) == 0)
 		set_error(record, zkl_status_format("the tick is done despite its error%s", cause != NULL ? cause : ""));
 }
 
@@ -87,7 +89,10 @@ note_success(ZklRecord *record, uint32_t caller, int64_t now)
 	zkl_turns_success(&record->turns, !zkl_record_is_scheduled(record));
 }
 
-/* Version 1.2 keeps the count when it starts another tick, and when it clears the failures. */
+/*
+ * Returns how often the tick of the latest attempt has failed. "tried" can be obsolete, because version
+ * 1.2 does not reset it when it starts another tick or clears the failures.
+ */
 static int64_t
 failures_of_tick(const ZklRecord *record)
 {
@@ -114,7 +119,10 @@ count_failure(ZklRecord *record)
 	record->unreported = false;
 }
 
-/* The end of the attempt is unknown, so the error has the time of its start. A later text stays. */
+/*
+ * The time of the attempt's end is unknown, so the error gets the time of its start. A text that was
+ * noted after the start is kept instead.
+ */
 void
 zkl_status_abandon(ZklRecord *record)
 {
@@ -140,7 +148,7 @@ zkl_status_start(ZklRecord *record, const ZklTurnCall *call, const char *caller,
 	record->attempt_timeout = record->timeout;
 	record->duration = 0;
 	record->found_dead_at = ZKL_CALENDAR_NONE;
-	zkl_status_settle_extra(record);
+	zkl_status_settle_added(record);
 }
 
 void
@@ -161,7 +169,7 @@ zkl_status_report(ZklRecord *record, const ZklReport *report)
 			record->unreported = false;
 		else
 			note_success(record, report->caller, report->now);
-		zkl_status_settle_extra(record);
+		zkl_status_settle_added(record);
 	}
 
 	/* This also replaces the text of zkl_status_abandon(). */
@@ -189,32 +197,32 @@ zkl_status_enforce_limit(ZklRecord *record)
 	int64_t		failures = failures_of_tick(record);
 
 	if (record->max_attempts == 0 || failures < record->max_attempts || record->unreported ||
-		(record->tick <= zkl_later(record->last_tick, zkl_status_excluded(record)) && record->tick != record->extra))
+		(record->tick <= zkl_later(record->last_tick, zkl_status_excluded(record)) && record->tick != record->added))
 		return false;
-	zkl_status_note(record, zkl_status_format(LIMIT_TEXT "%" PRId64 " failed attempt%s; %s", failures,
+	zkl_status_note(record, zkl_status_format(ZKL_LIMIT_TEXT "%" PRId64 " failed attempt%s" ZKL_CAUSE_TEXT "%s", failures,
 											  failures == 1 ? "" : "s", record->error), record->error_at);
 	record->skipped_to = record->tick;
-	record->extra = ZKL_CALENDAR_NONE;
+	record->added = ZKL_CALENDAR_NONE;
 	record->tried = 0;
 	return true;
 }
 
 bool
-zkl_status_has_extra(const ZklRecord *record)
+zkl_status_has_added(const ZklRecord *record)
 {
-	return record->extra != ZKL_CALENDAR_NONE && record->last_tick < record->extra && record->tick <= record->extra;
+	return record->added != ZKL_CALENDAR_NONE && record->last_tick < record->added && record->tick <= record->added;
 }
 
 void
-zkl_status_settle_extra(ZklRecord *record)
+zkl_status_settle_added(ZklRecord *record)
 {
-	bool		later_tick_failed = record->tick > record->extra && record->error_token != 0 && record->error_token == record->token;
+	bool		later_tick_failed = record->tick > record->added && record->error_token != 0 && record->error_token == record->token;
 
-	if (record->extra == ZKL_CALENDAR_NONE || zkl_status_has_extra(record))
+	if (record->added == ZKL_CALENDAR_NONE || zkl_status_has_added(record))
 		return;
-	if (record->last_tick != record->extra && !later_tick_failed)
-		zkl_status_note(record, "a later tick has passed the added tick, which was not done", zkl_later(record->started_at, record->extra));
-	record->extra = ZKL_CALENDAR_NONE;
+	if (record->last_tick != record->added && !later_tick_failed)
+		zkl_status_note(record, "a later tick has passed the added tick, which was not done", zkl_later(record->started_at, record->added));
+	record->added = ZKL_CALENDAR_NONE;
 }
 
 void
@@ -250,7 +258,7 @@ zkl_status_correct(ZklRecord *record, int64_t last_tick, uint32_t caller, int64_
 		record->floor = ZKL_CALENDAR_NONE;
 	if ((record->unreported || record->failures > 0) && attempt_is_proven_done(record) && !has_other_owner(record, caller, now))
 		note_success(record, caller, now);
-	zkl_status_settle_extra(record);
+	zkl_status_settle_added(record);
 }
 
 int64_t
@@ -282,9 +290,9 @@ zkl_status_next_tick(const ZklRecord *record, const ZklCalendar *calendar, int64
 {
 	int64_t		position = zkl_status_position(record);
 
-	if (zkl_status_has_extra(record) && !(record->unreported && record->tick == record->extra) &&
-		zkl_calendar_closes_at(calendar, record->extra) > now)
-		return record->extra;
+	if (zkl_status_has_added(record) && !(record->unreported && record->tick == record->added) &&
+		zkl_calendar_closes_at(calendar, record->added) > now)
+		return record->added;
 	if (record->unreported && record->tick > position)
 		position = record->tick;
 	return zkl_calendar_next_open(calendar, position, now);
@@ -321,7 +329,7 @@ find_obstacle(const ZklRecord *record, const ZklCalendar *calendar, int64_t now)
 static bool
 is_overdue(const ZklRecord *record, const ZklCalendar *calendar, int64_t now)
 {
-	int64_t		waiting = zkl_status_has_extra(record) ? record->extra : zkl_calendar_next(calendar, zkl_status_position(record));
+	int64_t		waiting = zkl_status_has_added(record) ? record->added : zkl_calendar_next(calendar, zkl_status_position(record));
 
 	if (record->unreported && waiting == record->tick)
 		waiting = zkl_calendar_next(calendar, waiting);

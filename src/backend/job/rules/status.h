@@ -16,8 +16,14 @@
 
 #include "backend/job/rules/record.h"
 
-/* The exporter's queries look for this text. */
+/*
+ * Servers of all versions, and the exporter's queries, search the stored error for these phrases.
+ * They are part of the stored format, and must not be reworded; see doc/internals/formats.md.
+ */
 #define ZKL_LACK_TEXT	"the target lacks the finished tick %s"
+#define ZKL_NO_ROW_TEXT	" and has no row for the job; record its last tick there with zk_fence_once_reset"
+#define ZKL_LIMIT_TEXT	"the tick is skipped after "
+#define ZKL_CAUSE_TEXT	"; "	/* after that phrase, it precedes the cause */
 
 /* Returns the text of an instant, which lasts until the next call. */
 typedef const char *(*ZklShowInstant) (int64_t instant);
@@ -60,11 +66,11 @@ extern bool zkl_status_is_delayed(const ZklRecord *record, int64_t tick, int64_t
 /* Skips the tick of the latest attempt if it has failed max_attempts times. Returns true if it does. */
 extern bool zkl_status_enforce_limit(ZklRecord *record);
 
-/* Is an added tick waiting to be done? It can be closed. */
-extern bool zkl_status_has_extra(const ZklRecord *record);
+/* Does the job have an added tick that is neither done nor passed by a later tick? It need not be open. */
+extern bool zkl_status_has_added(const ZklRecord *record);
 
-/* Forgets an added tick that is done or skipped. One that a later tick has passed leaves a text. */
-extern void zkl_status_settle_extra(ZklRecord *record);
+/* Removes an added tick that is done, or that a later tick has passed. The error reports the second case. */
+extern void zkl_status_settle_added(ZklRecord *record);
 
 /* Formats a text for the next functions. It lasts until the next call. */
 extern const char *zkl_status_format(const char *format, ...) __attribute__((format(printf, 1, 2)));
@@ -72,7 +78,7 @@ extern const char *zkl_status_format(const char *format, ...) __attribute__((for
 /* Replaces the error with a text that belongs to no attempt. */
 extern void zkl_status_note(ZklRecord *record, const char *text, int64_t now);
 
-/* The same for a text that can recur with every call. An error of the last minute stays. */
+/* The same for a text that can recur with every call. It replaces no error that is less than a minute old. */
 extern void zkl_status_note_recurring(ZklRecord *record, const char *text, int64_t now);
 
 /*
@@ -81,7 +87,10 @@ extern void zkl_status_note_recurring(ZklRecord *record, const char *text, int64
  */
 extern void zkl_status_note_lack(ZklRecord *record, uint32_t caller, const char *text, int64_t now);
 
-/* Applies the job's progress, which the caller must have read after the record. */
+/*
+ * Copies the progress into the record. If it shows that the latest attempt has finished its tick, that
+ * attempt counts as a success. The caller must have read the progress after the record.
+ */
 extern void zkl_status_correct(ZklRecord *record, int64_t last_tick, uint32_t caller, int64_t now);
 
 /* Returns the latest tick that has started as far as the record knows, or ZKL_CALENDAR_NONE. */
@@ -93,7 +102,7 @@ extern int64_t zkl_status_excluded(const ZklRecord *record);
 /* Is the instant further ahead than the clocks of two servers may differ? */
 extern bool zkl_status_is_future(int64_t instant, int64_t now);
 
-/* Returns the instant after which the remaining ticks begin, or ZKL_CALENDAR_NONE. */
+/* Returns the later of the last tick and the skip. Only ticks after that instant remain. */
 extern int64_t zkl_status_position(const ZklRecord *record);
 
 /* Returns the tick that runs next. An unreported attempt counts as running, here and below. */

@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * stored.c
+ * stored_schedule.c
  *	  Check a schedule in its stored form, build its calendar, and list its ticks.
  *
  * Copyright (c) 2026, zklock developers
