@@ -5,3 +5,11 @@
 -- server would otherwise show version 1.5 without having its corrections.
 CREATE FUNCTION @extschema@.zk_library_1_5() RETURNS pg_catalog.void AS 'MODULE_PATHNAME', 'zkl_library_1_5' LANGUAGE c;
 DROP FUNCTION @extschema@.zk_library_1_5();
+
+-- A job tells a reset from a row that only a token has made.
+CREATE OR REPLACE VIEW @extschema@.zk_fence_remote AS
+	SELECT resource, NULL::pg_catalog.int8 AS token, tick, passed
+	FROM (SELECT resource, tick, CASE WHEN tick IS NULL AND presented_by OPERATOR(pg_catalog.~~) '%; tick reset' THEN true END AS passed
+		FROM @extschema@.zk_fence) AS marks;
+
+COMMENT ON COLUMN @extschema@.zk_fence_remote.passed IS 'returned by an INSERT: false if that tick or a later one was done; in a SELECT, true if a reset has cleared the tick, and otherwise null';

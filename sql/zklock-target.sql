@@ -223,11 +223,23 @@ BEGIN
 			presented bigint
 		) WITH (fillfactor = 50)$$, place);
 	END IF;
-	IF to_regclass(place || '.zk_fence_remote') IS NULL THEN
-		-- The subquery keeps UPDATE and DELETE from reaching zk_fence.
-		EXECUTE format($$CREATE VIEW %1$s.zk_fence_remote AS
-			SELECT resource, NULL::bigint AS token, tick, NULL::boolean AS passed
-			FROM (SELECT resource, tick FROM %1$s.zk_fence) AS marks$$, place);
+
+	-- The view shows whether a reset has cleared the tick, which presented_by records as in the extension.
+	-- The subquery keeps UPDATE and DELETE from reaching zk_fence. A running job locks the view. The one of
+	-- a release before 1.5 then stays, which is safe.
+	IF coalesce(pg_get_viewdef(to_regclass(place || '.zk_fence_remote')::oid), '') !~ 'presented_by' THEN
+		BEGIN
+			PERFORM set_config('lock_timeout', '500ms', true);
+			EXECUTE format($$CREATE OR REPLACE VIEW %1$s.zk_fence_remote AS
+				SELECT resource, NULL::bigint AS token, tick, passed
+				FROM (SELECT resource, tick, CASE WHEN tick IS NULL AND presented_by LIKE '%%; tick reset' THEN true END AS passed
+					FROM %1$s.zk_fence) AS marks$$, place);
+			PERFORM set_config('lock_timeout', '10s', true);
+		EXCEPTION WHEN lock_not_available THEN
+			RAISE WARNING 'view %.zk_fence_remote is in use, and was not updated', place
+				USING DETAIL = 'Until it is, a job refuses to repeat its ticks after zk_fence_once_reset without a tick.',
+					HINT = 'Run the file again while no job is running.';
+		END;
 	END IF;
 
 	-- Calls between these functions have arguments of the exact types, so that no overload is chosen.
@@ -349,7 +361,7 @@ BEGIN
 	SELECT * INTO STRICT mark FROM @schema@.zk_fence f WHERE f.resource = job COLLATE "C";
 	IF offered < mark.token THEN
 		RAISE SQLSTATE 'ZK002' USING MESSAGE = format('fencing token %s for "%s" is stale', offered, job),
-			DETAIL = format('The newest token is %s, presented by %s.', mark.token, mark.presented_by),
+			DETAIL = format('The newest token is %s, presented by %s.', mark.token, regexp_replace(mark.presented_by, '; tick reset$', '')),
 			HINT = 'Roll back, and acquire the lock again before you repeat the work. If a new token is stale too, the coordinator may have been restored or rebuilt: stop all writers, and call zk_fence_reset.';
 	END IF;
 
@@ -367,6 +379,7 @@ BEGIN
 		username = session_user, client = host(inet_client_addr()),
 		presented_by = format('%suser "%s"%s, process %s', prefix, session_user,
 			', application "' || nullif(current_setting('application_name'), '') || '"', pg_backend_pid())
+			|| CASE WHEN tick IS NULL AND presented_by LIKE '%; tick reset' THEN '; tick reset' ELSE '' END
 	WHERE resource = job COLLATE "C";
 END $$;
 
@@ -450,7 +463,8 @@ BEGIN
 	PERFORM @schema@.zk_fence_validate($1, $2, $3);
 	seen := @schema@.zk_fence_snapshot($1);
 	PERFORM @schema@.zk_fence_accept($1, $3, seen);
-	UPDATE @schema@.zk_fence f SET tick = $2 WHERE f.resource = $1 COLLATE "C" AND (f.tick IS NULL OR f.tick < $2);
+	UPDATE @schema@.zk_fence f SET tick = $2, presented_by = regexp_replace(f.presented_by, '; tick reset$', '')
+	WHERE f.resource = $1 COLLATE "C" AND (f.tick IS NULL OR f.tick < $2);
 	RETURN FOUND;
 END $$;
 
@@ -490,7 +504,9 @@ BEGIN
 	IF mark.presented_by = 'nobody' THEN
 		PERFORM @schema@.zk_fence_set($1, 0::bigint, NULL::xid8, 'reset by '::text);
 	END IF;
-	UPDATE @schema@.zk_fence f SET tick = $2 WHERE f.resource = $1 COLLATE "C";
+	UPDATE @schema@.zk_fence f SET tick = $2,
+		presented_by = regexp_replace(f.presented_by, '; tick reset$', '') || CASE WHEN $2 IS NULL THEN '; tick reset' ELSE '' END
+	WHERE f.resource = $1 COLLATE "C";
 	IF mark.tick IS NULL AND $2 IS NOT NULL THEN
 		RAISE NOTICE 'recorded a tick for "%", which had none', $1
 			USING HINT = 'If the name is misspelled, clear the tick with zk_fence_once_reset(resource).';

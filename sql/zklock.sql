@@ -280,14 +280,15 @@ COMMENT ON FUNCTION zk_fence_once_reset(text, timestamptz) IS
 
 -- Other servers import this view. The subquery keeps UPDATE and DELETE from reaching zk_fence.
 CREATE VIEW zk_fence_remote AS
-	SELECT resource, NULL::pg_catalog.int8 AS token, tick, NULL::pg_catalog.bool AS passed
-	FROM (SELECT resource, tick FROM @extschema@.zk_fence) AS marks;
+	SELECT resource, NULL::pg_catalog.int8 AS token, tick, passed
+	FROM (SELECT resource, tick, CASE WHEN tick IS NULL AND presented_by OPERATOR(pg_catalog.~~) '%; tick reset' THEN true END AS passed
+		FROM @extschema@.zk_fence) AS marks;
 
 COMMENT ON VIEW zk_fence_remote IS 'last tick of each resource; an INSERT presents a fencing token, for use through postgres_fdw';
 COMMENT ON COLUMN zk_fence_remote.resource IS 'name of the resource or job';
 COMMENT ON COLUMN zk_fence_remote.token IS 'in an INSERT, the token to present; null in a SELECT';
 COMMENT ON COLUMN zk_fence_remote.tick IS 'last tick that was done; in an INSERT, the tick to take, or null to present only the token';
-COMMENT ON COLUMN zk_fence_remote.passed IS 'returned by an INSERT: false if that tick or a later one was done; null in a SELECT';
+COMMENT ON COLUMN zk_fence_remote.passed IS 'returned by an INSERT: false if that tick or a later one was done; in a SELECT, true if a reset has cleared the tick, and otherwise null';
 
 -- The timeout ends a wait for another connection of the same session, which no deadlock
 -- detection can see.

@@ -142,7 +142,7 @@ read_facts(World *w, ZklCall *call)
 		return;
 	progress->last = call->has_target ? w->is.target_tick : last_over(w);
 	progress->unfinished = !call->has_target && w->tick_record.has_unfinished ? w->tick_record.unfinished : NONE;
-	call->has_row = w->is.target_has_row;
+	call->row = w->is.target_row;
 	if (zkl_call_needs_claimed(call, &w->record))
 		call->claimed = last_claimed(w);
 	w->seen.read_progress = true;
@@ -185,7 +185,7 @@ sim_begin(World *w, const char *caller)
 		w->is.limited = call.limited;
 	w->seen.told_of_lack |= call.lacked != NONE;
 	w->seen.warned |= call.lacked != NONE;
-	w->seen.refused = call.error == ZKL_CALL_NO_ROW;
+	w->seen.refused = call.error == ZKL_CALL_UNMARKED;
 	w->seen.stopped = call.error != ZKL_CALL_OK && !w->seen.refused;
 	w->seen.busy = !call.started && strcmp(call.outcome, "busy") == 0;
 	if (call.started)
@@ -267,7 +267,8 @@ commit(World *w)
 	if (w->attempt.has_target)
 	{
 		w->is.target_tick = tick->at;
-		w->is.target_has_row = tick->in_target = true;
+		w->is.target_row = ZKL_ROW_HAS_PROGRESS;
+		tick->in_target = true;
 		w->is.loss_untold = false;
 		tick->forgotten |= w->is.orphan;
 	}
@@ -490,7 +491,7 @@ sim_add_tick(World *w)
 void
 sim_repair_marks(World *w)
 {
-	w->is.target_has_row = true;
+	w->is.target_row = ZKL_ROW_HAS_PROGRESS;
 	w->is.target_tick = NONE;
 	for (int i = 0; i < w->is.nticks; i++)
 		if (w->ticks[i].in_target)
@@ -533,7 +534,32 @@ sim_lose_marks(World *w)
 	for (int i = 0; i < w->is.nticks; i++)
 		w->ticks[i].forgotten |= w->ticks[i].in_target && !is_recorded_for_target(w, w->ticks[i].at);
 	w->is.target_has_lost = true;
-	w->is.target_has_row = false;
+	w->is.target_row = ZKL_ROW_MISSING;
+	w->is.target_tick = NONE;
+	return true;
+}
+
+/* A guard makes a row without a tick. */
+bool
+sim_present_token(World *w)
+{
+	if (w->is.target_row != ZKL_ROW_MISSING)
+		return false;
+	w->is.target_row = ZKL_ROW_WITHOUT_TICK;
+	return true;
+}
+
+/* The operator removes the work too. */
+bool
+sim_reset_target(World *w, bool is_older)
+{
+	if (w->is.phase != PHASE_NONE || (w->is.target_tick == NONE && !w->is.target_has_lost))
+		return false;
+	for (Tick *tick = w->ticks; tick < w->ticks + w->is.nticks; tick++)
+		if (tick->in_target)
+			tick->in_target = tick->over = false;
+	w->is.target_has_lost = true;
+	w->is.target_row = is_older ? ZKL_ROW_WITHOUT_TICK : ZKL_ROW_HAS_PROGRESS;
 	w->is.target_tick = NONE;
 	return true;
 }

@@ -70,9 +70,9 @@ typedef struct Facts
 	int64_t		limited;		/* the tick that max_attempts skipped last */
 	Phase		phase;
 	Failure		failure;
+	ZklTargetRow target_row;
 	int			nticks;
 	bool		exists;			/* the job record */
-	bool		target_has_row;
 	bool		target_has_lost;	/* anything, ever */
 	bool		floor_lost;		/* an older server has dropped that key */
 	bool		orphan;			/* the attempt's job record was removed */
@@ -90,7 +90,7 @@ typedef struct Seen
 	bool		busy;
 	bool		repeated;		/* a tick has started that was over */
 	bool		stopped;		/* a call has failed outside its command */
-	bool		refused;		/* for the target's missing row */
+	bool		refused;		/* because the target shows no progress */
 	bool		unsteady;		/* a repeated write has had another result */
 	int64_t		finished;
 } Seen;
@@ -144,9 +144,13 @@ extern void sim_unschedule(World *w);
 extern void sim_skip(World *w, int64_t up_to);
 extern void sim_add_tick(World *w);
 
+/* zk_fence_once_reset without a tick. An older target cannot show that. Returns false during an attempt. */
+extern bool sim_reset_target(World *w, bool is_older);
+
 /* Faults. They return false if there is nothing to lose. */
 extern bool sim_restore_target(World *w);
 extern bool sim_lose_marks(World *w);
+extern bool sim_present_token(World *w);
 extern bool sim_rewrite_by_old_server(World *w);
 
 /* zk_fence_once_reset with the last tick whose work the target has. */

@@ -46,7 +46,7 @@ typedef enum Step
 	/* These need no job. */
 	SCHEDULE, SCHEDULE_RETRY, SCHEDULE_NO_RETRY, SCHEDULE_TARGET,
 
-	NEXT_TICK, WAIT, RESTORE, LOSE_MARKS,
+	NEXT_TICK, WAIT, RESTORE, LOSE_MARKS, PRESENT_TOKEN, RESET_TARGET, RESET_OLD_TARGET,
 	STEPS
 } Step;
 
@@ -86,6 +86,9 @@ static const char *const step_names[STEPS] = {
 	[WAIT] = "wait 20 min",
 	[RESTORE] = "the target loses its last tick",
 	[LOSE_MARKS] = "the target loses its marks",
+	[PRESENT_TOKEN] = "a token makes a row in the target",
+	[RESET_TARGET] = "zk_fence_once_reset clears the tick",
+	[RESET_OLD_TARGET] = "zk_fence_once_reset clears the tick in an older target",
 };
 
 static const int64_t max_delays[] = {0, 15 * MINUTE, 180 * MINUTE};
@@ -209,6 +212,11 @@ take_step(World *w, Step step)
 			return sim_restore_target(w);
 		case LOSE_MARKS:
 			return sim_lose_marks(w);
+		case PRESENT_TOKEN:
+			return sim_present_token(w);
+		case RESET_TARGET:
+		case RESET_OLD_TARGET:
+			return sim_reset_target(w, step == RESET_OLD_TARGET);
 		default:
 			sim_schedule(w, settings_for(w, step));
 	}
@@ -304,7 +312,7 @@ static bool
 replaces_cause(const World *w, const Row *before, const Row *row)
 {
 	return w->seen.read_progress && !w->seen.refused && !w->is.loss_untold && w->is.failure == FAILURE_YES &&
-		w->is.phase == PHASE_NONE && row->record.token == before->record.token && (w->is.target_has_row || before->record.owner != 0) &&
+		w->is.phase == PHASE_NONE && row->record.token == before->record.token && (w->is.target_row == ZKL_ROW_HAS_PROGRESS || before->record.owner != 0) &&
 		strstr(before->record.error, "error") != NULL && strstr(row->record.error, "error") == NULL;
 }
 
@@ -357,7 +365,7 @@ end_faults(World *w)
 {
 	(void) take_step(w, IT_SUCCEEDS);
 	zkl_change_pause(&w->record, false);
-	if (!w->is.target_has_row)
+	if (w->is.target_row != ZKL_ROW_HAS_PROGRESS)
 		sim_repair_marks(w);
 	if (!w->is.may_be_off)
 		return;

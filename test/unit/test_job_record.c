@@ -219,7 +219,8 @@ lacked_tick(ZklRecord record, int64_t last)
 
 	zkl_call_init(&call, show);
 	call.calendar = hourly;
-	call.uses_stored = call.has_target = call.has_row = true;
+	call.uses_stored = call.has_target = true;
+	call.row = ZKL_ROW_HAS_PROGRESS;
 	call.reading = ZKL_READING_CURRENT;
 	call.progress.last = last;
 	call.progress.unfinished = NONE;

@@ -23,6 +23,7 @@
 #include "commands/trigger.h"
 #include "common/hashfn.h"
 #include "common/ip.h"
+#include "common/string.h"
 #include "executor/executor.h"
 #include "storage/bufmgr.h"
 #include "utils/acl.h"
@@ -45,6 +46,13 @@
  * and 2 are pg_advisory_lock()'s, which can name no other; Citus has 4 to 16.
  */
 #define LOCK_CLASS			0x5A4B
+
+/*
+ * presented_by ends with this text from a reset that clears the tick until the next tick. The view
+ * zk_fence_remote shows it to jobs, which refuse any other row without a tick. A new column would make
+ * the update of a target wait for its jobs, and stop the replication to an older subscriber.
+ */
+#define TICK_RESET_SUFFIX	"; tick reset"
 
 /* ------------------------------------------------------------------------
  * The table
@@ -327,6 +335,16 @@ text_column(TupleTableSlot *slot, AttrNumber column)
 	return isnull ? NULL : TextDatumGetCString(value);
 }
 
+/* Removes TICK_RESET_SUFFIX from the text. Returns whether it was there. */
+static bool
+remove_reset_suffix(char *presented_by)
+{
+	if (!pg_str_endswith(presented_by, TICK_RESET_SUFFIX))
+		return false;
+	presented_by[strlen(presented_by) - strlen(TICK_RESET_SUFFIX)] = '\0';
+	return true;
+}
+
 /* Find the row in the newest committed state; false when there is none. */
 static bool
 read_mark(Table *table, const char *resource, ZklMark *mark)
@@ -362,6 +380,7 @@ read_mark(Table *table, const char *resource, ZklMark *mark)
 			mark->has_tick = !isnull;
 			mark->tick = isnull ? 0 : DatumGetTimestampTz(value);
 		}
+		mark->tick_was_reset = remove_reset_suffix(mark->presented_by) && !mark->has_tick;
 		mark->last = last_toucher(slot);
 		/* the row outlives the scan, and so must what it lies on */
 		ExecMaterializeSlot(slot);
@@ -425,9 +444,15 @@ set_null(Change *change, int column)
 	change->values[column] = (Datum) 0;
 }
 
+static void
+set_presenter(Change *change, const char *presented_by, bool tick_was_reset)
+{
+	set_column(change, COLUMN_PRESENTED_BY, CStringGetTextDatum(tick_was_reset ? psprintf("%s" TICK_RESET_SUFFIX, presented_by) : presented_by));
+}
+
 /* Another mark, set by whoever we are. */
 static Change
-new_mark(const char *resource, int64 token, TransactionId lower, const char *presented_by)
+new_mark(const char *resource, int64 token, TransactionId lower, const char *presented_by, bool tick_was_reset)
 {
 	Change		change = {0};
 	char	   *client = client_address();
@@ -436,7 +461,7 @@ new_mark(const char *resource, int64 token, TransactionId lower, const char *pre
 	set_column(&change, COLUMN_RESOURCE, CStringGetTextDatum(resource));
 	set_column(&change, COLUMN_TOKEN, Int64GetDatum(token));
 	set_column(&change, COLUMN_ADVANCED_AT, TimestampTzGetDatum(GetCurrentTimestamp()));
-	set_column(&change, COLUMN_PRESENTED_BY, CStringGetTextDatum(presented_by));
+	set_presenter(&change, presented_by, tick_was_reset);
 	set_null(&change, COLUMN_USERNAME);
 	set_null(&change, COLUMN_CLIENT);
 	set_null(&change, COLUMN_LOWER_XID);
@@ -549,7 +574,7 @@ zkl_mark_advance(Oid function, const char *resource, int64 token, TransactionId 
 		found = read_mark(&table, resource, &mark);
 		if (!found)
 		{
-			change = new_mark(resource, token, InvalidTransactionId, describe_myself(""));
+			change = new_mark(resource, token, InvalidTransactionId, describe_myself(""), false);
 			write_row(&table, false, &change);
 			break;
 		}
@@ -577,7 +602,7 @@ zkl_mark_advance(Oid function, const char *resource, int64 token, TransactionId 
 		{
 			/* all whom such a trace covers have ended by now, and we have not */
 			change = new_mark(resource, token, covers ? GetTopTransactionId() : mark.lower,
-							  describe_myself(""));
+							  describe_myself(""), mark.tick_was_reset);
 			write_row(&table, true, &change);
 		}
 		break;
@@ -620,7 +645,7 @@ zkl_mark_reset(Oid function, const char *resource, int64 token)
 	lock_resource(resource);
 	open_table(function, &table, RowExclusiveLock, false);
 	found = find_row(&table, resource, &mark);
-	change = new_mark(resource, token, GetTopTransactionId(), describe_myself("reset by "));
+	change = new_mark(resource, token, GetTopTransactionId(), describe_myself("reset by "), mark.tick_was_reset);
 	write_row(&table, found, &change);
 	close_table(&table);
 }
@@ -642,7 +667,9 @@ zkl_mark_advance_tick(Oid function, const char *resource, int64 token, Timestamp
 	{
 		/* unless its owner has deleted it since, in this transaction */
 		if (!found)
-			change = new_mark(resource, token, InvalidTransactionId, describe_myself(""));
+			change = new_mark(resource, token, InvalidTransactionId, describe_myself(""), false);
+		else if (mark.tick_was_reset)
+			set_presenter(&change, mark.presented_by, false);
 		set_column(&change, COLUMN_TICK, TimestampTzGetDatum(tick));
 		write_row(&table, found, &change);
 	}
@@ -675,7 +702,9 @@ zkl_mark_reset_tick(Oid function, const char *resource, bool has_tick, Timestamp
 	open_table(function, &table, RowExclusiveLock, true);
 	found = find_row(&table, resource, &mark);
 	if (!found)
-		change = new_mark(resource, 0, InvalidTransactionId, describe_myself("reset by "));
+		change = new_mark(resource, 0, InvalidTransactionId, describe_myself("reset by "), !has_tick);
+	else if (mark.tick_was_reset != !has_tick)
+		set_presenter(&change, mark.presented_by, !has_tick);
 	if (has_tick)
 		set_column(&change, COLUMN_TICK, TimestampTzGetDatum(tick));
 	else

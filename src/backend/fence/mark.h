@@ -23,6 +23,7 @@ typedef struct ZklMark
 	TransactionId lower;		/* who passed last with a lower token */
 	bool		has_tick;
 	TimestampTz tick;			/* the latest that was done */
+	bool		tick_was_reset; /* there is none, because a reset cleared it */
 } ZklMark;
 
 /*

@@ -71,7 +71,7 @@ read_progress(ZklAttempt *attempt, ZklReading reading)
 
 	progress->last = progress->unfinished = DT_NOBEGIN;
 	if (call->has_target)
-		call->has_row = zkl_target_last_tick(attempt->target, attempt->name, &progress->last);
+		call->row = zkl_target_last_tick(attempt->target, attempt->name, &progress->last);
 	else
 		zkl_tick_progress(attempt->store.name, reading == ZKL_READING_STALE, &progress->last, &progress->unfinished);
 	call->reading = reading;
@@ -122,25 +122,40 @@ log_limit(const ZklAttempt *attempt)
 				 errhidestmt(true), errhidecontext(true)));
 }
 
+/* The hint passes no NULL, because a target before version 1.5 cannot show such a reset. */
+static void
+raise_unmarked(const ZklAttempt *attempt)
+{
+	const ZklCall *call = &attempt->call;
+	const char *name = quote_literal_cstr(attempt->name);
+	const char *last = pstrdup(timestamptz_to_str(attempt->store.record.last_tick));
+
+	ereport(ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 call->row == ZKL_ROW_MISSING ?
+			 errmsg("the target of job \"%s\" has no row for the job, which has finished ticks", attempt->name) :
+			 errmsg("the target of job \"%s\" has no tick for the job, which has finished ticks", attempt->name),
+			 errdetail("The target may have the work of tick %s, which would run again.%s", timestamptz_to_str(call->plan.tick),
+					   call->row == ZKL_ROW_MISSING ? "" : " Its row does not show a reset; a target before version 1.5 cannot show one."),
+			 errhint("If this is the right target and it has all work, run SELECT zk_fence_once_reset(%s, '%s') there. "
+					 "To repeat all open ticks, use SELECT zk_fence_once_reset(%s, '%s') instead. "
+					 "Otherwise specify the last tick whose work it has.",
+					 name, last, name, timestamptz_to_str(zkl_call_preceding_tick(call)))));
+}
+
 /* Raises the warning and the error of a decision. The job record must have been written. */
 static void
 raise_verdict(ZklAttempt *attempt)
 {
 	const ZklCall *call = &attempt->call;
 
-	if (call->error == ZKL_CALL_NO_ROW)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("the target of job \"%s\" has no row for the job, which has finished ticks", attempt->name),
-				 errdetail("The target may have the work of tick %s, which would run again.", timestamptz_to_str(call->plan.tick)),
-				 errhint("If this is the right target and it has all work, run SELECT zk_fence_once_reset(%s, '%s') there. "
-						 "Otherwise specify the last tick whose work it has, or NULL for none.",
-						 quote_literal_cstr(attempt->name), timestamptz_to_str(attempt->store.record.last_tick))));
+	if (call->error == ZKL_CALL_UNMARKED)
+		raise_unmarked(attempt);
 	if (call->lacked != DT_NOBEGIN && !attempt->warned_of_lack)
 		ereport(WARNING,
 				(errmsg("the target of job \"%s\" lacks the finished tick %s", attempt->name, timestamptz_to_str(call->lacked)),
-				 call->unmarked ? errdetail("It has no row for the job.") :
-				 errdetail("The open ticks that it lacks run again, unless they are skipped."),
+				 !call->unmarked ? errdetail("The open ticks that it lacks run again, unless they are skipped.") :
+				 call->row == ZKL_ROW_MISSING ? errdetail("It has no row for the job.") : errdetail("It has no tick for the job."),
 				 errhint("Unless the ticks were reset on purpose, check that all servers have the same target, and that it has not lost data.")));
 	attempt->warned_of_lack = call->lacked != DT_NOBEGIN;
 	if (call->error == ZKL_CALL_OFF_SCHEDULE)

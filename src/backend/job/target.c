@@ -145,14 +145,17 @@ query_value(Oid target, const char *sql, const char *string, int64 token, const 
 	return !isnull;
 }
 
-bool
+/* In a SELECT, "passed" is true if a reset has cleared the tick. Before version 1.5 it is always null. */
+ZklTargetRow
 zkl_target_last_tick(Oid target, const char *resource, TimestampTz *tick)
 {
-	char	   *sql = psprintf("SELECT tick FROM ONLY %s WHERE resource OPERATOR(pg_catalog.=) $1", checked_name(target));
+	char	   *sql = psprintf("SELECT CASE WHEN passed THEN '-infinity'::pg_catalog.timestamptz ELSE tick END "
+							   "FROM ONLY %s WHERE resource OPERATOR(pg_catalog.=) $1", checked_name(target));
 	Datum		value;
+	bool		known = query_value(target, sql, resource, 0, NULL, &value);
 
-	*tick = query_value(target, sql, resource, 0, NULL, &value) ? DatumGetTimestampTz(value) : DT_NOBEGIN;
-	return SPI_processed > 0;
+	*tick = known ? DatumGetTimestampTz(value) : DT_NOBEGIN;
+	return known ? ZKL_ROW_HAS_PROGRESS : SPI_processed > 0 ? ZKL_ROW_WITHOUT_TICK : ZKL_ROW_MISSING;
 }
 
 /* Inserts "row", a column list and its VALUES. Returns the column "passed". */

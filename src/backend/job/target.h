@@ -15,11 +15,13 @@
 
 #include "datatype/timestamp.h"
 
+#include "backend/job/rules/call.h"
+
 /* Locks the foreign table. Raises 42809 unless postgres_fdw has imported it from zk_fence_remote. */
 extern void zkl_target_check(Oid target);
 
-/* Sets *tick, to DT_NOBEGIN if there is none. Returns false if there is no row. This fixes the remote snapshot. */
-extern bool zkl_target_last_tick(Oid target, const char *resource, TimestampTz *tick);
+/* Sets *tick, to DT_NOBEGIN if there is none, and returns the kind of row. This fixes the remote snapshot. */
+extern ZklTargetRow zkl_target_last_tick(Oid target, const char *resource, TimestampTz *tick);
 
 /*
  * Presents the token in the remote transaction, and takes the tick unless that is NULL. Returns

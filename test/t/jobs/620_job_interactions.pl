@@ -142,7 +142,7 @@ foreach my $case ([ stored => due('stored', 'target') ], [ plain => call_job('pl
 	answer($ledger, $remedy);
 	is($s->query($call) . runs($name), 'not due|3|3', "$name: the remedy ends the refusal");
 	answer($ledger, "SELECT zk_fence_once_reset('$name')");
-	like($s->query($call) . runs($name), qr/WARNING: .* lacks .*^done\|\Q$t2\E3\|6\z/ms, "$name: a row without a tick is a reset");
+	like($s->query($call) . runs($name), qr/WARNING: .* lacks .*^done\|\Q$t2\E3\|6\z/ms, "$name: after a reset, the ticks run again");
 }
 
 finished_job('covered', 'target');

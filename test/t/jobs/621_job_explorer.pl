@@ -27,7 +27,8 @@ my %faults = (
 	'a new timeout applies to the running attempt' => [ 6, 'status.c', 'record->attempt_timeout > 0 && now - record->started_at > record->attempt_timeout',
 		'record->timeout > 0 && now - record->started_at > record->timeout' ],
 	'a committed tick stays skipped' => [ 6, 'status.c', 'tick == record->tried_tick &&', 'false &&' ],
-	'a target without marks repeats ticks' => [ 1, 'call.c', 'call->error = ZKL_CALL_NO_ROW;', '(void) 0;' ],
+	'a target without marks repeats ticks' => [ 1, 'call.c', 'call->error = ZKL_CALL_UNMARKED;', '(void) 0;' ],
+	'a row without a tick counts as a reset' => [ 1, 'call.c', 'call->row != ZKL_ROW_HAS_PROGRESS', 'call->row == ZKL_ROW_MISSING' ],
 	'a missing row replaces the error of an attempt' => [ 5, 'call.c', 'if (!keeps_error)', 'if (true)' ],
 	'a key is not stored' => [ 7, 'record.c', '&& record->unreported && *number != record->timeout', '&& false' ]);
 

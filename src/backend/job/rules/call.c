@@ -80,16 +80,17 @@ zkl_call_needs_claimed(const ZklCall *call, const ZklRecord *record)
 	return target_is_behind(call, record) && record->last_tick <= zkl_status_excluded(record);
 }
 
-/* Corrects the record by the progress. A target without a row says nothing about its work. */
+/* Corrects the record by the progress. A target that shows none says nothing about its work. */
 static void
 apply_progress(ZklCall *call, ZklRecord *record)
 {
 	uint32_t	caller = zkl_turns_caller(call->caller);
 	bool		of_other_mode = zkl_call_needs_claimed(call, record) && record->last_tick <= call->claimed;
 	bool		lacks = target_is_behind(call, record) && !of_other_mode;
+	bool		unknown = lacks && call->row != ZKL_ROW_HAS_PROGRESS;
 
-	call->unmarked = lacks && !call->has_row && (call->unmarked || call->reading != ZKL_READING_SAME_SNAPSHOT);
-	if (lacks && !call->has_row)
+	call->unmarked = unknown && (call->unmarked || call->reading != ZKL_READING_SAME_SNAPSHOT);
+	if (unknown)
 		return;
 	if (lacks)
 	{
@@ -113,6 +114,15 @@ zkl_call_missed_tick(const ZklCall *call)
 	return call->progress.has_added ? zkl_later(tick, call->progress.skipped_to) : tick;
 }
 
+/* Before the first tick, any instant will do. Later ones must be in the schedule. */
+int64_t
+zkl_call_preceding_tick(const ZklCall *call)
+{
+	int64_t		tick = zkl_calendar_latest(&call->calendar, call->plan.tick - 1);
+
+	return tick != ZKL_CALENDAR_NONE ? tick : call->plan.tick - ZKL_CALENDAR_SECOND;
+}
+
 /* Says why the job is overdue, unless an error already does. */
 static void
 note_missed_tick(const ZklCall *call, ZklRecord *record)
@@ -125,28 +135,29 @@ note_missed_tick(const ZklCall *call, ZklRecord *record)
 }
 
 /*
- * Returns whether the planned tick may run in a target that has no row for the job. That target may have
- * the work of the finished ticks, so they are refused. Later ticks can run.
+ * Returns whether the planned tick may run in a target that shows no progress. That target may have the
+ * work of the finished ticks, so they are refused. Later ticks can run.
  *
- * The missing row is noted in the record's error, with two exceptions. A call that has nothing to run does
+ * The cause is noted in the record's error, with two exceptions. A call that has nothing to run does
  * not repeat the note. And if an attempt has failed since the note, its error is kept, unless this call
  * is refused.
  */
 static bool
 may_run_unmarked(ZklCall *call, ZklRecord *record, bool runs)
 {
+	const char *cause = call->row == ZKL_ROW_MISSING ? ZKL_NO_ROW_TEXT : ZKL_NO_TICK_TEXT;
 	bool		refuses = runs && call->plan.tick <= record->last_tick;
 	bool		keeps_error = !refuses && record->owner != 0 && (record->failures > 0 || record->unreported);
 
-	if (!runs && record->error_at > record->started_at && strstr(record->error, ZKL_NO_ROW_TEXT) != NULL)
+	if (!runs && record->error_at > record->started_at && strstr(record->error, cause) != NULL)
 		return false;
 	if (call->reading == ZKL_READING_CURRENT || keeps_error)
 		call->lacked = record->last_tick;
 	if (!keeps_error)
 		zkl_status_note_lack(record, zkl_turns_caller(call->caller),
-							 zkl_status_format("%s: " ZKL_LACK_TEXT ZKL_NO_ROW_TEXT, call->caller, call->show(record->last_tick)), call->now);
+							 zkl_status_format("%s: " ZKL_LACK_TEXT "%s", call->caller, call->show(record->last_tick), cause), call->now);
 	if (refuses)
-		call->error = ZKL_CALL_NO_ROW;
+		call->error = ZKL_CALL_UNMARKED;
 	return runs && call->error == ZKL_CALL_OK;
 }
 

@@ -23,13 +23,21 @@ typedef enum ZklReading
 	ZKL_READING_SAME_SNAPSHOT	/* a target's progress can be older */
 } ZklReading;
 
+/* A target's row for the job. Only the last kind says which work the target has. */
+typedef enum ZklTargetRow
+{
+	ZKL_ROW_MISSING,
+	ZKL_ROW_WITHOUT_TICK,		/* any presented token makes such a row */
+	ZKL_ROW_HAS_PROGRESS		/* it has a tick, or a reset has cleared it */
+} ZklTargetRow;
+
 /* The caller raises these after it has written the record, so that zk_jobs shows the cause. */
 typedef enum ZklCallError
 {
 	ZKL_CALL_OK,
 	ZKL_CALL_OFF_SCHEDULE,		/* the last tick is not in the schedule */
 	ZKL_CALL_FOREIGN_TICK,		/* the stored schedule lacks the plan's tick */
-	ZKL_CALL_NO_ROW				/* the target would take a finished tick */
+	ZKL_CALL_UNMARKED			/* a finished tick could run twice */
 } ZklCallError;
 
 typedef struct ZklCall
@@ -49,7 +57,7 @@ typedef struct ZklCall
 	ZklCalendar stored;			/* if the job has a schedule */
 	ZklReading	reading;
 	ZklProgress progress;
-	bool		has_row;		/* the target has one for the job */
+	ZklTargetRow row;
 	int64_t		claimed;		/* the tick record's latest tick; read only if
 								 * zkl_call_needs_claimed() */
 	int64_t		now;
@@ -60,7 +68,7 @@ typedef struct ZklCall
 	ZklCallError error;
 	bool		started;		/* and has not ended */
 	int64_t		lacked;			/* a finished tick that the target lacks */
-	bool		unmarked;		/* it lacks one, and has no row */
+	bool		unmarked;		/* it lacks one, and shows no progress */
 	int64_t		limited;		/* a tick that max_attempts has skipped */
 } ZklCall;
 
@@ -100,5 +108,8 @@ extern bool zkl_call_under_lock(ZklCall *call, ZklRecord *record);
 
 /* Returns the latest tick that is due, when the plan is too late for it. */
 extern int64_t zkl_call_missed_tick(const ZklCall *call);
+
+/* Returns a last tick with which a target would take the plan's tick. */
+extern int64_t zkl_call_preceding_tick(const ZklCall *call);
 
 #endif							/* ZKL_CALL_H */

@@ -22,6 +22,7 @@
  */
 #define ZKL_LACK_TEXT	"the target lacks the finished tick %s"
 #define ZKL_NO_ROW_TEXT	" and has no row for the job; record its last tick there with zk_fence_once_reset"
+#define ZKL_NO_TICK_TEXT " and has no tick for the job; record its last tick there with zk_fence_once_reset"
 #define ZKL_LIMIT_TEXT	"the tick is skipped after "
 #define ZKL_CAUSE_TEXT	"; "	/* after that phrase, it precedes the cause */
 
