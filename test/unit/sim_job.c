@@ -431,13 +431,6 @@ sim_unschedule(World *w)
 	zkl_record_init(&w->record);
 	for (int i = 0; i < w->is.nticks; i++)
 		w->ticks[i].forgotten |= w->ticks[i].in_target;
-
-	/*
-	 * Nothing at all is left of a first attempt that has yet to claim its
-	 * tick.
-	 */
-	if (w->is.phase == PHASE_RECORDED && last_claimed(w) == NONE)
-		tick_at(w, w->attempt.plan.tick)->forgotten = true;
 	w->is.exists = w->is.loss_untold = false;
 	w->is.orphan = w->is.phase != PHASE_NONE;
 	w->is.may_be_off = true;

@@ -29,6 +29,8 @@ my %faults = (
 	'a committed tick stays skipped' => [ 6, 'status.c', 'tick == record->tried_tick &&', 'false &&' ],
 	'a target without marks repeats ticks' => [ 1, 'call.c', 'call->error = ZKL_CALL_UNMARKED;', '(void) 0;' ],
 	'a row without a tick counts as a reset' => [ 1, 'call.c', 'call->row != ZKL_ROW_HAS_PROGRESS', 'call->row == ZKL_ROW_MISSING' ],
+	'a first attempt that has not claimed its tick is forgotten' =>
+	  [ 1, 'change.c', 'if (zkl_change_needs_lock(record, old) &&', 'if (started != NONE && zkl_change_needs_lock(record, old) &&' ],
 	'a missing row replaces the error of an attempt' => [ 5, 'call.c', 'if (!keeps_error)', 'if (true)' ],
 	'a key is not stored' => [ 7, 'record.c', '&& record->unreported && *number != record->timeout', '&& false' ]);
 

@@ -111,7 +111,7 @@ started_in_old_mode(const ZklChange *change, const ZklRecord *record, const ZklR
 		started = zkl_later(started, change->claimed);
 
 	/* An attempt of a removed schedule may yet claim any tick that is due. */
-	if (started != NONE && zkl_change_needs_lock(record, old) && change->lock_is_taken)
+	if (zkl_change_needs_lock(record, old) && change->lock_is_taken)
 		started = zkl_later(started, change->now);
 	return started;
 }

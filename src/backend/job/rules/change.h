@@ -37,7 +37,7 @@ typedef struct ZklChange
 	bool		exists;			/* the job record */
 	const ZklCalendar *calendar;	/* of that record; NULL without one */
 	bool		attempt_runs;	/* its unreported attempt holds the lock */
-	bool		lock_is_taken;	/* by any client, if needed */
+	bool		lock_is_taken;	/* by another backend; read only if needed */
 	int64_t		last;			/* of the tick record */
 	int64_t		claimed;		/* its latest tick, also an unfinished one */
 	int64_t		now;
