@@ -12,6 +12,9 @@
  * Without a target, the progress is a note at the coordinator (lock/ticks.c). The lock is
  * backend-level, so that the command can commit.
  *
+ * A call that has completed a tick returns "done" unless a later attempt fails, or it is canceled.
+ * An operator who sees an error may repeat the work.
+ *
  * No lock of the job outlives its round, whether the round ends normally or with an error. The lock
  * therefore cannot pass to another client of a pooler, and zklock.backend_level does not apply.
  *
@@ -24,8 +27,10 @@
 #include "access/xact.h"
 #include "access/xlog.h"
 #include "executor/spi.h"
+#include "tcop/pquery.h"
 #include "utils/builtins.h"
 #include "utils/resowner.h"
+#include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
 #include "backend/args.h"
@@ -249,12 +254,43 @@ run_without_target(Run *run)
 	return zkl_calendar_next(&attempt->call.calendar, run->done) <= attempt->call.horizon;
 }
 
+/*
+ * Turns an error between two attempts into a WARNING, and rolls back. No subtransaction covers that part
+ * of a round, because it commits. The failed code can therefore have left active snapshots, and
+ * SPI_rollback() accepts only that of the portal.
+ */
+static void
+stop_after_done(const Run *run, const ErrorData *error)
+{
+	while (ActiveSnapshotSet())
+		PopActiveSnapshot();
+	if (ActivePortal != NULL)
+		ActivePortal->portalSnapshot = NULL;
+	SPI_rollback();
+	ereport(WARNING,
+			(errcode(error->sqlerrcode),
+			 errmsg("job \"%s\" has completed tick %s, but cannot continue: %s", run->attempt.name,
+					timestamptz_to_str(run->done), error->message),
+			 error->detail != NULL ? errdetail_internal("%s", error->detail) : 0,
+			 error->hint != NULL ? errhint("%s", error->hint) : 0));
+}
+
+/* Adds to an error what the caller needs to know about the job. */
+static void
+explain_error(const Run *run, ErrorData *error)
+{
+	if (run->done != DT_NOBEGIN)
+		error->context = psprintf("%s%scall of job \"%s\" that has completed tick %s", error->context != NULL ? error->context : "",
+								  error->context != NULL ? "\n" : "", run->attempt.name, timestamptz_to_str(run->done));
+}
+
 /* Each round has its own SPI connection, which frees the memory of the round. */
 static bool
 run_round(Run *run)
 {
 	ZklAttempt *attempt = &run->attempt;
 	MemoryContext context = CurrentMemoryContext;
+	TimestampTz done_before = run->done;
 	volatile bool more = false;
 
 	CHECK_FOR_INTERRUPTS();
@@ -272,10 +308,17 @@ run_round(Run *run)
 	}
 	PG_CATCH();
 	{
+		bool		between_ticks = done_before != DT_NOBEGIN && run->done == done_before && !attempt->call.started;
 		ErrorData  *error = zkl_attempt_abort(attempt, context, NULL);
 
 		zkl_session_abort_tick(run->session);
-		ReThrowError(error);
+		if (!between_ticks || error->sqlerrcode == ERRCODE_QUERY_CANCELED)
+		{
+			explain_error(run, error);
+			ReThrowError(error);
+		}
+		stop_after_done(run, error);
+		more = false;
 	}
 	PG_END_TRY();
 	(void) SPI_finish();
