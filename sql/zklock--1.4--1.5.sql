@@ -3,7 +3,13 @@
 
 -- A server that still runs an older library does not find this function, and the update fails. Such a
 -- server would otherwise show version 1.5 without having its corrections.
-CREATE FUNCTION @extschema@.zk_library_1_5() RETURNS pg_catalog.void AS 'MODULE_PATHNAME', 'zkl_library_1_5' LANGUAGE c;
+DO LANGUAGE plpgsql $$
+BEGIN
+	CREATE FUNCTION zk_library_1_5() RETURNS pg_catalog.void AS 'MODULE_PATHNAME', 'zkl_library_1_5' LANGUAGE c;
+EXCEPTION WHEN undefined_function THEN
+	RAISE undefined_function USING MESSAGE = 'the loaded library of zklock is older than version 1.5',
+		HINT = 'Restart the server, and repeat the update. If the server does not preload zklock, a new connection is enough.';
+END $$;
 DROP FUNCTION @extschema@.zk_library_1_5();
 
 -- A job tells a reset from a row that only a token has made.
