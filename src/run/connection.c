@@ -35,7 +35,10 @@
 
 #define NOT_OWN_GRANT	"the backend does not have this run's grant: " POOLER_ADVICE
 
-/* Sends a statement with up to two parameters. A failure leaves no result. */
+/*
+ * Sends a statement with up to two parameters, or several statements without any. A failure leaves no
+ * result.
+ */
 static void
 send_statement(Connection *connection, const char *sql, const char *first, const char *second)
 {
@@ -44,8 +47,10 @@ send_statement(Connection *connection, const char *sql, const char *first, const
 	PQclear(connection->result);
 	connection->result = NULL;
 	connection->sent_at = zkl_now();
-	connection->in_flight = PQsendQueryParams(connection->pg, sql, (first != NULL) + (second != NULL),
-											  NULL, values, NULL, NULL, 0);
+	if (first == NULL)
+		connection->in_flight = PQsendQuery(connection->pg, sql);
+	else
+		connection->in_flight = PQsendQueryParams(connection->pg, sql, second != NULL ? 2 : 1, NULL, values, NULL, NULL, 0);
 }
 
 void
@@ -137,13 +142,25 @@ connection_await(Connection *connection, ZklTime until)
 	return connection_succeeded(connection);
 }
 
+/* Runs statements that return no rows, and returns whether the first one has succeeded. */
+static bool
+execute(Connection *connection, const char *sql, ZklTime until)
+{
+	send_statement(connection, sql, NULL, NULL);
+	(void) connection_await(connection, until);
+	return !connection->in_flight && PQresultStatus(connection->result) == PGRES_COMMAND_OK;
+}
+
 const char *
 connection_error(const Connection *connection)
 {
 	return connection->in_flight ? "the server does not reply" : PQerrorMessage(connection->pg);
 }
 
-/* Until its attempt has started, a job prints only warnings, such as that of missed ticks. */
+/*
+ * Until its attempt has started, a job prints only warnings, such as that of missed ticks. A low
+ * client_min_messages must not print a line for each check.
+ */
 static void
 receive_notice(void *argument, const PGresult * notice)
 {
@@ -151,6 +168,8 @@ receive_notice(void *argument, const PGresult * notice)
 	const char *severity = PQresultErrorField(notice, PG_DIAG_SEVERITY_NONLOCALIZED);
 	bool		is_notice = severity != NULL && strcmp(severity, "NOTICE") == 0;
 
+	if (severity != NULL && (strcmp(severity, "LOG") == 0 || strcmp(severity, "DEBUG") == 0))
+		return;
 	if (is_notice && connection->ends_at_notice)
 		connection->notified = true;
 	else if (!is_notice || !(report_quiet || (connection->options->job && connection->confirmed_at == 0)))
@@ -219,20 +238,28 @@ connection_free(Connection *connection)
 }
 
 /*
- * Only --timeout limits the wait for the lock. idle_session_timeout releases
- * the lock of a wrapper that is stopped or partitioned, after its command has
- * been killed.
+ * Overrides the settings of the role and the database. Only --timeout limits the
+ * wait for the lock. The idle timeouts release the lock of a wrapper that is
+ * stopped or partitioned, after its command has been killed.
+ *
+ * SET comes first, because it needs no snapshot. A serializable snapshot is
+ * refused on a standby, and a deferrable one waits for other transactions.
  */
 static bool
 configure_session(Connection *connection, bool needs_notices)
 {
 	char		idle_ms[32];
 
+	if (!execute(connection,
+				 "SET statement_timeout = 0; SET default_transaction_isolation = 'read committed'; "
+				 "SET lock_timeout = 0; SET exit_on_error = off; SET jit = off",
+				 zkl_now() + REPLY_TIMEOUT))
+		return false;
 	snprintf(idle_ms, sizeof(idle_ms), "%" PRId64, 2 * connection->options->grace / 1000 + 1000);
 	send_statement(connection,
 				   "SELECT pg_catalog.count(pg_catalog.set_config(name, value, false)) "
-				   "FROM (VALUES ('idle_session_timeout', $1::pg_catalog.text), ('statement_timeout', '0'), "
-				   "('lock_timeout', '0'), ('transaction_timeout', '0'), ('zklock.acquire_timeout', '0'), "
+				   "FROM (VALUES ('idle_session_timeout', $1::pg_catalog.text), ('idle_in_transaction_session_timeout', $1), "
+				   "('transaction_timeout', '0'), ('zklock.acquire_timeout', '0'), "
 				   "('client_min_messages', $2::pg_catalog.text)) v (name, value) "
 				   "WHERE pg_catalog.current_setting(name, true) IS NOT NULL AND value OPERATOR(pg_catalog.<>) ''",
 				   idle_ms, needs_notices ? "notice" : "");
