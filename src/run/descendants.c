@@ -10,6 +10,7 @@
  *
  *-------------------------------------------------------------------------
  */
+#include <ctype.h>
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -28,6 +29,9 @@
 #define FIELD_GROUP		5
 #define FIELD_STARTED	22
 
+/* So many processes are named in a message. */
+#define MAX_NAMES		5
+
 typedef struct Process
 {
 	pid_t		pid;
@@ -35,19 +39,21 @@ typedef struct Process
 	pid_t		group;
 	ZklTime		started_at;
 	bool		zombie;
+	char		name[16];
 } Process;
 
-/* Returns false if the name is no process ID, or the process is gone. */
+/* Returns false if there is no such process. */
 static bool
-read_process(const char *name, Process *process)
+read_process(pid_t pid, Process *process)
 {
 	char		text[1024];
 	long long	fields[FIELD_STARTED + 1];
+	const char *name;
 	char	   *next;
 	ssize_t		length;
 	int			fd;
 
-	process->pid = (pid_t) strtol(name, NULL, 10);
+	process->pid = pid;
 	snprintf(text, sizeof(text), "/proc/%d/stat", (int) process->pid);
 	if (process->pid <= 0 || (fd = open(text, O_RDONLY | O_CLOEXEC)) < 0)
 		return false;
@@ -59,6 +65,11 @@ read_process(const char *name, Process *process)
 	next = strrchr(text, ')');
 	if (next == NULL || strlen(next) < strlen(") S"))
 		return false;
+	name = strchr(text, '(') + 1;
+	snprintf(process->name, sizeof(process->name), "%.*s", (int) (next - name), name);
+	for (char *c = process->name; *c != '\0'; c++)
+		if (!isprint((unsigned char) *c))
+			*c = '?';
 	process->zombie = next[2] == 'Z';
 	next += strlen(") S");
 	for (int i = FIELD_STATE + 1; i <= FIELD_STARTED; i++)
@@ -102,7 +113,7 @@ list_processes(Process **result)
 				break;
 			*result = larger;
 		}
-		if (read_process(entry->d_name, &(*result)[count]))
+		if (read_process((pid_t) strtol(entry->d_name, NULL, 10), &(*result)[count]))
 			count++;
 	}
 	closedir(directory);
@@ -125,6 +136,19 @@ collect_children(Process *processes, size_t count, size_t found, pid_t parent, Z
 	return found;
 }
 
+static void
+count_process(Signalled *result, const Process *process)
+{
+	size_t		used = strlen(result->names);
+
+	if (process->zombie || ++result->count > MAX_NAMES + 1)
+		return;
+	if (result->count > MAX_NAMES)
+		snprintf(result->names + used, sizeof(result->names) - used, ", and others");
+	else
+		snprintf(result->names + used, sizeof(result->names) - used, "%s%s (%d)", used > 0 ? ", " : "", process->name, (int) process->pid);
+}
+
 Signalled
 signal_descendants(int signal, pid_t except_group, ZklTime since)
 {
@@ -141,7 +165,7 @@ signal_descendants(int signal, pid_t except_group, ZklTime since)
 		if (except_group == 0 || process->group != except_group)
 		{
 			if (kill(process->pid, signal) == 0)
-				result.count += !process->zombie;
+				count_process(&result, process);
 			else if (errno == EPERM && !process->zombie)
 				result.refused = process->pid;
 		}

@@ -14,11 +14,15 @@
 
 #include "common/clock.h"
 
-/* Neither field counts a process that has exited. */
+#define SIGNALLED_NAMES_SIZE	160
+
+/* No field counts a process that has exited. */
 typedef struct Signalled
 {
 	int			count;			/* processes that got the signal */
 	pid_t		refused;		/* one that cannot be signalled, or 0 */
+	char		names[SIGNALLED_NAMES_SIZE];	/* of the first ones, as in
+												 * "sh (12), sleep (13)" */
 } Signalled;
 
 /*

@@ -195,6 +195,8 @@ supervise(Wrapper *wrapper, Message *message)
 				report_progress("the command has exited; waiting for the rest of process group %d", (int) wrapper->group);
 			else if (message->kind == MESSAGE_REFUSED)
 				report("could not signal process %d of the command: %s", (int) message->value, strerror(EPERM));
+			else if (message->kind == MESSAGE_LEFTOVERS)
+				report("the command has not succeeded; ending the processes that it has left: %s", message->text);
 			else if (message->kind == MESSAGE_INTERRUPTED)
 			{
 				wrapper->interrupted = true;

@@ -208,9 +208,17 @@ end_descendants(Watchdog *watchdog, ZklTime kill_at)
 	pid_t		refused = 0;
 	bool		hidden = false;
 	ZklTime		began;
+	Signalled	others;
 
 	/* The group comes last: its orphans could be missed while they move. */
-	(void) signal_descendants(SIGTERM, watchdog->group, 0);
+	others = signal_descendants(SIGTERM, watchdog->group, 0);
+	if (watchdog->group_ended && others.count > 0)
+	{
+		Message		message = {.kind = MESSAGE_LEFTOVERS};
+
+		memcpy(message.text, others.names, sizeof(message.text));
+		(void) send(watchdog->socket, &message, sizeof(message), MSG_DONTWAIT | MSG_NOSIGNAL);
+	}
 	signal_command(watchdog, SIGTERM);
 	(void) signal_descendants(SIGCONT, watchdog->group, 0);
 	reap_children(watchdog);

@@ -13,6 +13,7 @@
 #include <signal.h>
 #include <stdbool.h>
 
+#include "run/descendants.h"
 #include "run/options.h"
 
 typedef enum MessageKind
@@ -28,6 +29,8 @@ typedef enum MessageKind
 	MESSAGE_INTERRUPTED,		/* SIGINT ended the command; value: whether it
 								 * had the terminal */
 	MESSAGE_REFUSED,			/* value: a process that cannot be signalled */
+	MESSAGE_LEFTOVERS,			/* text: processes that a failed command has
+								 * left, and that are being ended */
 	MESSAGE_FINISHED,			/* value: the command's exit status */
 	MESSAGE_STOPPED,			/* the watchdog has ended the command */
 	MESSAGE_SURVIVED			/* SIGKILL has not ended all descendants */
@@ -39,6 +42,7 @@ typedef struct Message
 {
 	int64_t		kind;			/* a MessageKind */
 	int64_t		value;
+	char		text[SIGNALLED_NAMES_SIZE];
 } Message;
 
 /* Does not block. The message is dropped if the peer is gone or far behind. */
