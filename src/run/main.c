@@ -114,13 +114,14 @@ wait_grace_period(const Options *options, Connection *connection)
 }
 
 /*
- * Returns a signalfd for the signals that go to the command from now on.
+ * Returns a signalfd for the signals that go to the command from now on, and
+ * for those with which the terminal stops the wrapper's process group.
  * Signals that the caller ignores, as under nohup, stay ignored.
  */
 static int
 intercept_signals(void)
 {
-	static const int passed[] = {SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGALRM, SIGWINCH};
+	static const int passed[] = {SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGALRM, SIGWINCH, SIGTTIN, SIGTTOU};
 	sigset_t	signals;
 	int			fd;
 
@@ -142,6 +143,25 @@ intercept_signals(void)
 	sigaddset(&signals, SIGTTOU);
 	sigprocmask(SIG_BLOCK, &signals, NULL);
 	return fd;
+}
+
+/*
+ * Another program of the wrapper's pipeline, such as a pager, was stopped because
+ * the command has the terminal. Takes that back, and lets the program continue.
+ * The watchdog passes it to the command again when that needs it.
+ */
+static void
+reclaim_terminal(const Wrapper *wrapper)
+{
+	int			terminal = open("/dev/tty", O_RDWR | O_NONBLOCK | O_CLOEXEC);
+
+	if (terminal < 0)
+		return;
+	if (wrapper->group > 0 && tcgetpgrp(terminal) == wrapper->group)
+		tcsetpgrp(terminal, getpgrp());
+	if (tcgetpgrp(terminal) == getpgrp())
+		kill(0, SIGCONT);
+	close(terminal);
 }
 
 /* Passes a new confirmation to the watchdog, or has it stop the command. */
@@ -183,7 +203,10 @@ supervise(Wrapper *wrapper, Message *message)
 		{
 			if (info.ssi_signo == SIGINT)
 				wrapper->interrupt = info.ssi_code == SI_KERNEL ? INTERRUPT_OUR_GROUP : INTERRUPT_PROCESS;
-			message_send(wrapper->watchdog, MESSAGE_SIGNAL, info.ssi_signo);
+			if (info.ssi_signo == SIGTTIN || info.ssi_signo == SIGTTOU)
+				reclaim_terminal(wrapper);
+			else
+				message_send(wrapper->watchdog, MESSAGE_SIGNAL, info.ssi_signo);
 		}
 		if (!wrapper->lost)
 			check_lock(wrapper);
@@ -251,13 +274,14 @@ kill_command(const Wrapper *wrapper, ZklTime since)
  * was sent earlier and so meant the command.
  */
 static void
-flush_messages(int signals)
+flush_messages(const Wrapper *wrapper)
 {
 	struct signalfd_siginfo info;
 	sigset_t	sigterm;
 
-	while (read(signals, &info, sizeof(info)) > 0)
-		continue;
+	while (read(wrapper->signals, &info, sizeof(info)) > 0)
+		if (info.ssi_signo == SIGTTIN || info.ssi_signo == SIGTTOU)
+			reclaim_terminal(wrapper);
 	sigemptyset(&sigterm);
 	sigaddset(&sigterm, SIGTERM);
 	sigprocmask(SIG_UNBLOCK, &sigterm, NULL);
@@ -307,7 +331,7 @@ run_command(const Options *options, Connection *connection, const sigset_t *comm
 	else if (!held)
 		report("the command exited with status %d, but lock \"%s\" could not be confirmed until then",
 			   (int) outcome.value, options->name);
-	flush_messages(wrapper.signals);
+	flush_messages(&wrapper);
 	if (outcome.kind != MESSAGE_FINISHED || !held)
 		return STATUS_LOST;
 	propagate_ctrl_c(&wrapper);
