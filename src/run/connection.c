@@ -286,10 +286,27 @@ find_schema(Connection *connection)
 	return !connection->lacks_extension;
 }
 
+/*
+ * Sets the holder, or leaves it empty. A server's name that is not ASCII is left out, because the
+ * database's encoding can change it, or make the statement fail.
+ */
+static bool
+identify_backend(Connection *connection)
+{
+	send_statement(connection,
+				   "SELECT CASE WHEN name OPERATOR(pg_catalog.~) '^[ -~]*$' THEN name END, pg_catalog.pg_backend_pid() "
+				   "FROM pg_catalog.current_setting('zklock.server_name', true) name",
+				   NULL, NULL);
+	if (connection_await(connection, zkl_now() + REPLY_TIMEOUT))
+		snprintf(connection->holder, sizeof(connection->holder), "%s\", process %s,",
+				 PQgetvalue(connection->result, 0, 0), PQgetvalue(connection->result, 0, 1));
+	return !connection->in_flight && PQstatus(connection->pg) == CONNECTION_OK;
+}
+
 bool
 connection_prepare(Connection *connection, bool needs_notices)
 {
-	return configure_session(connection, needs_notices) && find_schema(connection);
+	return configure_session(connection, needs_notices) && find_schema(connection) && identify_backend(connection);
 }
 
 const char *

@@ -35,6 +35,7 @@ typedef struct Connection
 	const Options *options;
 	PGconn	   *pg;
 	char		schema[256];	/* of the extension, quoted */
+	char		holder[512];	/* this backend; see nesting.c */
 	bool		lacks_extension;
 	int64_t		token;			/* of this run's grant; 0 until then */
 	bool		in_flight;		/* a statement has not completed */

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * descendants.c
- *	  Signal all descendants of this process.
+ *	  Signal all descendants of this process, and look at its ancestors.
  *
  * su, runuser, timeout and tini move their child into another process group or session, so a
  * signal to the command's group misses it. No process can leave the tree below a subreaper.
@@ -173,4 +173,15 @@ signal_descendants(int signal, pid_t except_group, ZklTime since)
 	}
 	free(processes);
 	return result;
+}
+
+bool
+descends_from_group(pid_t group)
+{
+	Process		process = {.parent = proc_is_ours() ? getppid() : 0, .group = getpgrp()};
+
+	while (process.group != group)
+		if (!read_process(process.parent, &process))
+			return false;
+	return true;
 }

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * descendants.h
- *	  Signal all descendants of this process.
+ *	  Signal all descendants of this process, and look at its ancestors.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -10,6 +10,7 @@
 #ifndef ZKL_RUN_DESCENDANTS_H
 #define ZKL_RUN_DESCENDANTS_H
 
+#include <stdbool.h>
 #include <sys/types.h>
 
 #include "common/clock.h"
@@ -31,5 +32,8 @@ typedef struct Signalled
  * The caller must be a subreaper. A process can fork meanwhile, so repeat SIGKILL until none is left.
  */
 extern Signalled signal_descendants(int signal, pid_t except_group, ZklTime since);
+
+/* Is this process, or one of its ancestors that /proc shows, in that process group? */
+extern bool descends_from_group(pid_t group);
 
 #endif							/* ZKL_RUN_DESCENDANTS_H */

@@ -315,7 +315,7 @@ run_command(const Options *options, Connection *connection, const sigset_t *comm
 
 	wrapper.signals = intercept_signals();
 	prctl(PR_SET_CHILD_SUBREAPER, 1);
-	wrapper.watchdog = watchdog_start(options, connection_socket(connection), wrapper.confirmed_at, command_mask);
+	wrapper.watchdog = watchdog_start(connection, command_mask);
 	watched = supervise(&wrapper, &outcome);
 	if (!watched)
 		outcome.kind = kill_command(&wrapper, before_watchdog) ? MESSAGE_STOPPED : MESSAGE_SURVIVED;

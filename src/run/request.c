@@ -18,6 +18,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "run/nesting.h"
 #include "run/report.h"
 #include "run/request.h"
 #include "run/timing.h"
@@ -126,6 +127,35 @@ wait_for_lock(const Request *request, Connection *connection)
 	return connection_succeeded(connection);
 }
 
+/*
+ * Exits if an enclosing run holds the lock. This run would wait for itself, or report a success without
+ * any work. Returns false if the server cannot be asked.
+ *
+ * Only the detail of a timeout names the holder to every role. If it names none, the run is refused too.
+ */
+static bool
+refuse_nesting(Connection *connection)
+{
+	const Options *options = connection->options;
+	const char *detail;
+
+	if (!nesting_is_inside(options->name, NULL))
+		return true;
+	connection_send_call(connection, IF_NOT_HELD, "CALL", "zk_lock_wait", WAIT_ARGUMENTS("'1 s'"), NULL);
+	if (connection_await(connection, zkl_now() + REPLY_TIMEOUT))
+	{
+		connection_send_call(connection, IF_ANY_BACKEND, "SELECT", "zk_lock_release", "NULL::pg_catalog.text", NULL);
+		return connection_await(connection, zkl_now() + REPLY_TIMEOUT);
+	}
+	if (!connection_failed_with(connection, "55P03"))
+		return false;
+	detail = PQresultErrorField(connection->result, PG_DIAG_MESSAGE_DETAIL);
+	if (!nesting_is_inside(options->name, detail != NULL && strstr(detail, " is held by ") != NULL ? detail : NULL))
+		return true;
+	report("cannot run %s \"%s\" inside its own command: the enclosing zklock-run holds the lock", options->job ? "job" : "under lock", options->name);
+	close_and_exit(connection, options->job || options->timeout == WAIT_FOREVER ? STATUS_UNAVAILABLE : options->taken_status);
+}
+
 /* Returns whether the lock was granted. Exits if it stays taken. */
 static bool
 acquire(Request *request, Connection *connection)
@@ -217,7 +247,7 @@ run_round(Request *request, char *failure, size_t size)
 	{
 		char		text[PIPE_BUF];
 
-		if (connection_prepare(connection, hosts->count > 1 || options->job) &&
+		if (connection_prepare(connection, hosts->count > 1 || options->job) && refuse_nesting(connection) &&
 			(options->job ? begin_job(connection) : acquire(request, connection)))
 			break;
 		if (!is_standby(connection) && (hosts->count == 1 || request_has_failed(connection)))

@@ -29,6 +29,7 @@
 #include <unistd.h>
 
 #include "run/descendants.h"
+#include "run/nesting.h"
 #include "run/report.h"
 #include "run/timing.h"
 #include "run/watchdog.h"
@@ -77,8 +78,9 @@ message_receive(int socket, Message *message, bool *closed)
 
 /* Runs in the child of the watchdog. */
 static _Noreturn void
-execute_command(const Watchdog *watchdog, char **command, const sigset_t *mask)
+execute_command(const Watchdog *watchdog, const Connection *connection, const sigset_t *mask)
 {
+	char	  **command = connection->options->command;
 	int			error;
 
 	setpgid(0, 0);
@@ -87,7 +89,8 @@ execute_command(const Watchdog *watchdog, char **command, const sigset_t *mask)
 	message_send(watchdog->socket, MESSAGE_STARTED, getpid());
 
 	sigprocmask(SIG_SETMASK, mask, NULL);
-	execvp(command[0], command);
+	if (nesting_export(connection->options->name, connection->holder))
+		execvp(command[0], command);
 	error = errno;
 	report("could not execute \"%s\": %s", command[0], strerror(error));
 	_exit(error == ENOENT ? STATUS_NOT_FOUND : STATUS_CANNOT_EXECUTE);
@@ -292,7 +295,7 @@ watch_command(Watchdog *watchdog)
 
 /* Runs in the watchdog, and returns the outcome. */
 static MessageKind
-run_watchdog(Watchdog *watchdog, char **command, const sigset_t *command_mask)
+run_watchdog(Watchdog *watchdog, const Connection *connection, const sigset_t *command_mask)
 {
 	sigset_t	signals;
 	MessageKind outcome;
@@ -322,7 +325,7 @@ run_watchdog(Watchdog *watchdog, char **command, const sigset_t *command_mask)
 		return MESSAGE_FINISHED;
 	}
 	if (watchdog->group == 0)
-		execute_command(watchdog, command, command_mask);
+		execute_command(watchdog, connection, command_mask);
 	/* Both processes set the group, because either can run first. */
 	setpgid(watchdog->group, watchdog->group);
 
@@ -336,9 +339,10 @@ run_watchdog(Watchdog *watchdog, char **command, const sigset_t *command_mask)
 }
 
 int
-watchdog_start(const Options *options, int lock_socket, ZklTime confirmed_at, const sigset_t *command_mask)
+watchdog_start(const Connection *connection, const sigset_t *command_mask)
 {
-	Watchdog	watchdog = {.grace = options->grace, .job = options->job, .confirmed_at = confirmed_at, .wrapper_group = getpgrp(), .status = -1};
+	const Options *options = connection->options;
+	Watchdog	watchdog = {.grace = options->grace, .job = options->job, .confirmed_at = connection->confirmed_at, .wrapper_group = getpgrp(), .status = -1};
 	int			sockets[2];
 	pid_t		pid;
 
@@ -351,12 +355,12 @@ watchdog_start(const Options *options, int lock_socket, ZklTime confirmed_at, co
 		report_leave_queue();
 		close(sockets[0]);
 		watchdog.socket = sockets[1];
-		outcome = run_watchdog(&watchdog, options->command, command_mask);
+		outcome = run_watchdog(&watchdog, connection, command_mask);
 		message_send(watchdog.socket, outcome, watchdog.status);
 		if (outcome == MESSAGE_SURVIVED && watchdog.wrapper_closed)
 		{
 			/* The write can block, and must not keep the lock. */
-			shutdown(lock_socket, SHUT_RDWR);
+			shutdown(connection_socket(connection), SHUT_RDWR);
 			report(SURVIVED_MESSAGE, options->name);
 		}
 		_exit(0);

@@ -13,8 +13,8 @@
 #include <signal.h>
 #include <stdbool.h>
 
+#include "run/connection.h"
 #include "run/descendants.h"
-#include "run/options.h"
 
 typedef enum MessageKind
 {
@@ -56,9 +56,8 @@ extern bool message_receive(int socket, Message *message, bool *closed);
 
 /*
  * Forks the watchdog, which starts the command with the given signal mask.
- * "lock_socket" is that of the connection.
  * Returns the wrapper's socket to the watchdog. Exits on failure.
  */
-extern int	watchdog_start(const Options *options, int lock_socket, ZklTime confirmed_at, const sigset_t *command_mask);
+extern int	watchdog_start(const Connection *connection, const sigset_t *command_mask);
 
 #endif							/* ZKL_RUN_WATCHDOG_H */
