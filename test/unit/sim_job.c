@@ -138,7 +138,7 @@ read_facts(World *w, ZklCall *call)
 	call->stored = sim_calendar(&w->record);
 	call->reading = ZKL_READING_CURRENT;
 	call->now = w->is.now;
-	if (!zkl_call_join(call, &w->record) || !zkl_call_needs_progress(call, &w->record))
+	if ((w->is.exists && !zkl_call_join(call, &w->record)) || !zkl_call_needs_progress(call, &w->record))
 		return;
 	progress->last = call->has_target ? w->is.target_tick : last_over(w);
 	progress->unfinished = !call->has_target && w->tick_record.has_unfinished ? w->tick_record.unfinished : NONE;
@@ -159,15 +159,20 @@ new_token(const ZklRecord *record)
 	return token;
 }
 
-bool
-sim_begin(World *w, const char *caller)
+/* A call of zk_job_run has the first schedule and the latest mode, as the manual demands. */
+static bool
+begin(World *w, const char *caller, bool uses_stored)
 {
 	ZklCall		call;
 	bool		tries_lock;
 
 	zkl_call_init(&call, show);
-	call.uses_stored = true;
-	call.has_target = w->record.mode == ZKL_JOB_TARGET;
+	call.uses_stored = uses_stored;
+	call.mode = w->is.mode;
+	call.has_target = call.mode == ZKL_JOB_TARGET;
+	call.calendar = sim_calendar(&w->record);
+	call.calendar.pattern.every.elapsed = 60 * MINUTE;
+	call.calendar.first_at = START;
 	memcpy(call.caller, caller, strlen(caller));
 	read_facts(w, &call);
 	tries_lock = zkl_call_before_lock(&call, &w->record);
@@ -186,7 +191,7 @@ sim_begin(World *w, const char *caller)
 	w->seen.told_of_lack |= call.lacked != NONE;
 	w->seen.warned |= call.lacked != NONE;
 	w->seen.refused = call.error == ZKL_CALL_UNMARKED;
-	w->seen.stopped = call.error != ZKL_CALL_OK && !w->seen.refused;
+	w->seen.stopped = call.error != ZKL_CALL_OK && !w->seen.refused && uses_stored;
 	w->seen.busy = !call.started && strcmp(call.outcome, "busy") == 0;
 	if (call.started)
 	{
@@ -195,6 +200,22 @@ sim_begin(World *w, const char *caller)
 		w->is.attempt_timeout = w->record.timeout;
 	}
 	return call.started;
+}
+
+bool
+sim_begin(World *w, const char *caller)
+{
+	return begin(w, caller, true);
+}
+
+bool
+sim_begin_with_own_schedule(World *w, const char *caller)
+{
+	/* Without a stored schedule, the manual warns of a change of "target". */
+	for (const Tick *tick = w->ticks; !w->is.exists && tick < w->ticks + w->is.nticks; tick++)
+		if (tick->over && tick->in_target != (w->is.mode == ZKL_JOB_TARGET))
+			return false;
+	return begin(w, caller, false);
 }
 
 /* The report is applied twice, as after a lost reply. */
@@ -215,7 +236,7 @@ report(World *w, ZklEnding ending)
 	}
 }
 
-/* The manual promises no warning for the first run of a job without a skip. */
+/* The manual names the cases in which the first run of a job without a skip cannot warn. */
 static void
 warn_of_gap(World *w)
 {
@@ -223,7 +244,7 @@ warn_of_gap(World *w)
 	const ZklProgress *progress = &w->attempt.progress;
 	bool		first_run = progress->last == NONE && progress->unfinished == NONE && progress->skipped_to == NONE;
 
-	if (first_run || plan->abandoned != NONE || plan->abandoned_added != NONE || plan->skipped > 0)
+	if ((first_run && (w->is.start_unknown || !w->attempt.uses_stored)) || plan->abandoned != NONE || plan->abandoned_added != NONE || plan->skipped > 0)
 		for (int i = 0; w->ticks[i].at < plan->tick; i++)
 			w->ticks[i].owed = false;
 }
@@ -355,7 +376,7 @@ static ZklChange *
 read_for_change(const World *w, Operation *op)
 {
 	op->calendar = sim_calendar(&w->record);
-	op->change.exists = w->is.exists;
+	op->change.exists = w->is.exists || w->record.token != 0;
 	op->change.calendar = w->is.exists ? &op->calendar : NULL;
 	op->change.attempt_runs = attempt_runs(w);
 	op->change.lock_is_taken = w->is.phase != PHASE_NONE;
@@ -413,7 +434,9 @@ sim_schedule(World *w, Settings settings)
 		w->is.limited = NONE;
 	if (settings.first_at == w->is.now || w->is.nticks == 0)
 		tick_at(w, settings.first_at)->owed = true;
+	w->is.start_unknown &= w->is.exists;
 	w->is.exists = true;
+	w->is.mode = record.mode;
 	w->record = record;
 	(void) end_pass(w, &op);
 }
@@ -508,7 +531,7 @@ sim_restore_target(World *w)
 		return false;
 	tick = tick_at(w, w->is.target_tick);
 	w->is.loss_untold = is_recorded_for_target(w, tick->at);
-	w->is.target_has_lost = true;
+	w->is.target_has_lost = w->is.start_unknown = true;
 	tick->in_target = tick->over = false;
 	sim_repair_marks(w);
 
@@ -526,7 +549,7 @@ sim_lose_marks(World *w)
 	w->is.loss_untold = is_recorded_for_target(w, w->is.target_tick);
 	for (int i = 0; i < w->is.nticks; i++)
 		w->ticks[i].forgotten |= w->ticks[i].in_target && !is_recorded_for_target(w, w->ticks[i].at);
-	w->is.target_has_lost = true;
+	w->is.target_has_lost = w->is.start_unknown = true;
 	w->is.target_row = ZKL_ROW_MISSING;
 	w->is.target_tick = NONE;
 	return true;
@@ -542,6 +565,23 @@ sim_present_token(World *w)
 	return true;
 }
 
+bool
+sim_reset_ticks(World *w)
+{
+	if (w->is.phase != PHASE_NONE || last_claimed(w) == NONE)
+		return false;
+	for (Tick *tick = w->ticks; tick < w->ticks + w->is.nticks; tick++)
+		tick->over = tick->in_target;
+	memset(&w->tick_record, 0, sizeof(w->tick_record));
+	w->is.start_unknown = true;
+
+	/* A last tick of the old mode now looks like one that the target lacks. */
+	w->is.target_has_lost |= w->record.last_tick != NONE;
+	if (w->is.mode == ZKL_JOB_TARGET && w->is.failure == FAILURE_YES)
+		w->is.failure = FAILURE_UNKNOWN;
+	return true;
+}
+
 /* The operator removes the work too. */
 bool
 sim_reset_target(World *w, bool is_older)
@@ -551,7 +591,9 @@ sim_reset_target(World *w, bool is_older)
 	for (Tick *tick = w->ticks; tick < w->ticks + w->is.nticks; tick++)
 		if (tick->in_target)
 			tick->in_target = tick->over = false;
-	w->is.target_has_lost = true;
+	if (w->is.target_tick != NONE)
+		w->is.loss_untold = is_recorded_for_target(w, w->is.target_tick);
+	w->is.target_has_lost = w->is.start_unknown = true;
 	w->is.target_row = is_older ? ZKL_ROW_WITHOUT_TICK : ZKL_ROW_HAS_PROGRESS;
 	w->is.target_tick = NONE;
 	return true;
@@ -576,7 +618,8 @@ sim_rewrite_by_old_server(World *w)
 
 	zkl_record_clear_retry(record);
 	record->owner = 0;
-	record->floor = NONE;
+	w->is.start_unknown |= record->scheduled_at != NONE;
+	record->floor = record->scheduled_at = NONE;
 	record->attempt_timeout = record->timeout;
 	return sim_hash_record(record) != before;
 }
@@ -604,7 +647,7 @@ uint64_t
 sim_hash_record(const ZklRecord *r)
 {
 	int64_t		fields[] = {
-		r->schedule[0], r->mode, r->max_delay, r->timeout, r->first_at, r->skipped_to, r->floor, r->added, r->paused,
+		r->schedule[0], r->mode, r->max_delay, r->timeout, r->first_at, r->skipped_to, r->floor, r->scheduled_at, r->added, r->paused,
 		r->retry_delay, r->max_attempts, r->last_tick, r->token, r->tick, r->caller[0], r->started_at, r->unreported,
 		r->unreported ? r->attempt_timeout : 0, r->duration, r->failures, r->tried, r->tried_tick, r->found_dead_at,
 		r->error_token, r->error_at, r->owner, r->turns.deadline, r->turns.tick

@@ -72,7 +72,9 @@ typedef struct Facts
 	Failure		failure;
 	ZklTargetRow target_row;
 	int			nticks;
-	bool		exists;			/* the job record */
+	ZklJobMode	mode;			/* of the latest schedule */
+	bool		exists;			/* the job has a schedule */
+	bool		start_unknown;	/* the record lacks the time of the schedule */
 	bool		target_has_lost;	/* anything, ever */
 	bool		floor_lost;		/* an older server has dropped that key */
 	bool		orphan;			/* the attempt's job record was removed */
@@ -131,6 +133,7 @@ extern void sim_wait_until(World *w, int64_t instant);
 
 /* Callers. sim_begin() returns true if an attempt has started. */
 extern bool sim_begin(World *w, const char *caller);
+extern bool sim_begin_with_own_schedule(World *w, const char *caller);	/* zk_job_run */
 extern void sim_advance(World *w, Phase phase);
 extern void sim_end(World *w, Ending ending);
 
@@ -143,6 +146,9 @@ extern void sim_schedule(World *w, Settings settings);
 extern void sim_unschedule(World *w);
 extern void sim_skip(World *w, int64_t up_to);
 extern void sim_add_tick(World *w);
+
+/* zk_tick_reset without a tick. Returns false if there is no tick record, or during an attempt. */
+extern bool sim_reset_ticks(World *w);
 
 /* zk_fence_once_reset without a tick. An older target cannot show that. Returns false during an attempt. */
 extern bool sim_reset_target(World *w, bool is_older);

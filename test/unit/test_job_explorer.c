@@ -9,8 +9,8 @@
  * deepens one step at a time, so the sequence that it prints for a broken rule is a shortest one.
  * With the number of a RULE, it stops when that is broken. sim_job.h has the job.
  *
- * Not covered: zk_job_run, more than two callers, clocks that differ, stale reads, and an attempt
- * that continues after it has lost its lock.
+ * Not covered: more than two callers, clocks that differ, stale reads, a reset during an attempt, and
+ * an attempt that continues after it has lost its lock.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -46,7 +46,8 @@ typedef enum Step
 	/* These need no job. */
 	SCHEDULE, SCHEDULE_RETRY, SCHEDULE_NO_RETRY, SCHEDULE_TARGET,
 
-	NEXT_TICK, WAIT, RESTORE, LOSE_MARKS, PRESENT_TOKEN, RESET_TARGET, RESET_OLD_TARGET,
+	/* These are always possible. */
+	NEXT_TICK, WAIT, B_RUNS, RESET_TICKS, RESTORE, LOSE_MARKS, PRESENT_TOKEN, RESET_TARGET, RESET_OLD_TARGET,
 	STEPS
 } Step;
 
@@ -84,6 +85,8 @@ static const char *const step_names[STEPS] = {
 	[SCHEDULE_TARGET] = "schedule from the start in mode target",
 	[NEXT_TICK] = "wait for the next tick",
 	[WAIT] = "wait 20 min",
+	[B_RUNS] = "b succeeds with zk_job_run",
+	[RESET_TICKS] = "zk_tick_reset removes the tick record",
 	[RESTORE] = "the target loses its last tick",
 	[LOSE_MARKS] = "the target loses its marks",
 	[PRESENT_TOKEN] = "a token makes a row in the target",
@@ -208,6 +211,15 @@ take_step(World *w, Step step)
 		case WAIT:
 			sim_wait_until(w, w->is.now + 20 * MINUTE);
 			break;
+		case B_RUNS:
+			if (sim_begin_with_own_schedule(w, "b"))
+			{
+				sim_advance(w, PHASE_COMMITTED);
+				sim_end(w, SUCCEEDS);
+			}
+			break;
+		case RESET_TICKS:
+			return sim_reset_ticks(w);
 		case RESTORE:
 			return sim_restore_target(w);
 		case LOSE_MARKS:

@@ -292,9 +292,8 @@ zkl_calendar_closes_at(const ZklCalendar *calendar, int64_t tick)
 	return calendar->max_delay > 0 ? tick + calendar->max_delay : zkl_calendar_next(calendar, tick);
 }
 
-/* Counts the ticks that are after "instant" and before "tick". */
-static int64_t
-count_between(const ZklCalendar *calendar, int64_t instant, int64_t tick)
+int64_t
+zkl_calendar_count_between(const ZklCalendar *calendar, int64_t instant, int64_t tick)
 {
 	int64_t		count = 0;
 
@@ -347,6 +346,6 @@ zkl_calendar_plan(const ZklCalendar *calendar, const ZklProgress *progress, bool
 		plan.abandoned_added = progress->skipped_to;
 	after = zkl_later(after, record);
 	if (after != ZKL_CALENDAR_NONE && tick > after)
-		plan.skipped = count_between(calendar, after, tick);
+		plan.skipped = zkl_calendar_count_between(calendar, after, tick);
 	return plan;
 }

@@ -125,6 +125,9 @@ extern int64_t zkl_calendar_next_open(const ZklCalendar *calendar, int64_t insta
 /* Returns the instant at which a tick stops being open, or ZKL_CALENDAR_NEVER. */
 extern int64_t zkl_calendar_closes_at(const ZklCalendar *calendar, int64_t tick);
 
+/* Counts the ticks that are after "instant" and before "tick". */
+extern int64_t zkl_calendar_count_between(const ZklCalendar *calendar, int64_t instant, int64_t tick);
+
 /*
  * Chooses the oldest tick that is open at "now", still has to run, and is not after "horizon".
  * An unfinished tick runs again only with "retry".

@@ -32,6 +32,24 @@ zkl_call_join(ZklCall *call, const ZklRecord *record)
 	return call->mode == record->mode && call->has_target == (record->mode == ZKL_JOB_TARGET);
 }
 
+/*
+ * A plan counts the missed ticks from the progress or the skip. A new job has neither. It has missed the
+ * ticks that were open at any time since its schedule was stored.
+ */
+static void
+count_first_missed(ZklCall *call, const ZklRecord *record)
+{
+	const ZklProgress *progress = &call->progress;
+	int64_t		first;
+
+	if (record->scheduled_at == ZKL_CALENDAR_NONE || !call->uses_stored ||
+		zkl_later(progress->skipped_to, zkl_later(progress->last, progress->unfinished)) != ZKL_CALENDAR_NONE)
+		return;
+	first = zkl_calendar_next_open(&call->calendar, ZKL_CALENDAR_NONE, record->scheduled_at);
+	if (first < call->plan.tick)
+		call->plan.skipped = zkl_calendar_count_between(&call->calendar, first - 1, call->plan.tick);
+}
+
 /* Plans the ticks after "skipped_to". Returns true if one is to run. */
 static bool
 make_plan(ZklCall *call, const ZklRecord *record, int64_t skipped_to)
@@ -39,6 +57,8 @@ make_plan(ZklCall *call, const ZklRecord *record, int64_t skipped_to)
 	call->progress.skipped_to = skipped_to;
 	call->progress.has_added = call->uses_stored && zkl_status_has_added(record);
 	call->plan = zkl_calendar_plan(&call->calendar, &call->progress, call->mode != ZKL_JOB_NO_RETRY, call->now, call->horizon);
+	if (call->plan.verdict == ZKL_VERDICT_RUN)
+		count_first_missed(call, record);
 	call->outcome = call->plan.verdict == ZKL_VERDICT_TOO_LATE ? "too late" : "not due";
 	call->error = call->plan.verdict == ZKL_VERDICT_OFF_SCHEDULE ? ZKL_CALL_OFF_SCHEDULE : ZKL_CALL_OK;
 	return call->plan.verdict == ZKL_VERDICT_RUN;

@@ -244,6 +244,8 @@ zkl_change_schedule(ZklChange *change, ZklRecord *record, const ZklDefinition *d
 		zkl_status_abandon(record);
 	if (!exclude_started(change, record, definition))
 		return ZKL_CHANGE_REPEATS;
+	if (!has_same_ticks(old, record))
+		record->scheduled_at = record->skipped_to == NONE ? change->now : NONE;
 	note_loss(change, record, definition);
 	return ZKL_CHANGE_OK;
 }

@@ -96,6 +96,9 @@ static const Key keys[] = {
 	{"floor", TYPE_INSTANT, AT(floor), 0},
 	{"limit", TYPE_LIMIT, AT(attempt_timeout), 0},
 
+	/* Without this one, a first tick can be missed without a warning. */
+	{"since", TYPE_INSTANT, AT(scheduled_at), 0},
+
 	{"error", TYPE_TEXT, AT(error), ZKL_ERROR_SIZE} /* must be last */
 };
 
