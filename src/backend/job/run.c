@@ -123,13 +123,12 @@ keep_lock(const ZklAttempt *attempt)
 static void
 complete_round(Run *run)
 {
-	zkl_attempt_succeed(&run->attempt);
-
 	/* A fixed horizon lets a job that is slower than its period return. */
 	if (run->done == DT_NOBEGIN)
 		run->attempt.call.horizon = run->attempt.call.now;
 	run->done = run->attempt.call.plan.tick;
 	run->conflicts = 0;
+	zkl_attempt_succeed(&run->attempt);
 }
 
 /*
