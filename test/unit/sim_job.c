@@ -591,8 +591,8 @@ sim_reset_target(World *w, bool is_older)
 	for (Tick *tick = w->ticks; tick < w->ticks + w->is.nticks; tick++)
 		if (tick->in_target)
 			tick->in_target = tick->over = false;
-	if (w->is.target_tick != NONE)
-		w->is.loss_untold = is_recorded_for_target(w, w->is.target_tick);
+	if (w->is.target_tick != NONE || !is_older)
+		w->is.loss_untold = is_recorded_for_target(w, w->record.last_tick);
 	w->is.target_has_lost = w->is.start_unknown = true;
 	w->is.target_row = is_older ? ZKL_ROW_WITHOUT_TICK : ZKL_ROW_HAS_PROGRESS;
 	w->is.target_tick = NONE;

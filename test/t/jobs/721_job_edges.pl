@@ -1,0 +1,139 @@
+# The beginning and the end of a job: its registration beside a taken lock, a missed first tick, and a
+# call that cannot go on after a completed tick. The recipes of doc/job-rules.md are run too.
+
+use strict;
+use warnings;
+
+use PostgreSQL::Test::Utils;
+use Test::More;
+use ZkJobs qw(start_ledger link_ledger wait_for_waiter);
+use ZkManual qw(named_blocks);
+use ZkSchedules qw(job_server tick schedule_hourly run_due job record_path);
+use ZkTest;
+
+my $zk = coordinator(tick => 2000, proxy => 1)->start;
+my $far = job_server('far', $zk);
+my $node = job_server('near', $zk, hosts => $zk->direct_hosts(1));
+my $ledger = start_ledger('CREATE TABLE work (job text, tick timestamptz)', 'timezone = UTC');
+link_ledger($_, $ledger) foreach $node, $far;
+my ($s, $other) = map { ZkTest::Session->new($node) } 1, 2;
+my ($runner, $gate) = map { ZkTest::Session->new($far) } 1, 2;
+my ($t0, $t1, $t2, $t3) = map { tick($_) } 0 .. 3;
+my ($target, $catch_up) = (q{target => 'ledger.zk_fence_remote'}, q{max_delay => '1 day'});
+
+sub register { my ($name, $mode) = @_; return schedule_hourly($name, "mode => '$mode'", $catch_up); }
+sub runs { my ($name) = @_; return sql($ledger, "SELECT count(*) FROM work WHERE job = '$name'"); }
+
+sub due
+{
+	my ($name, $mode, $more) = @_;
+	return run_due($name, "INSERT INTO ledger.work VALUES ('$name', \$1);" . ($more // ''), $mode eq 'target' ? $target : ());
+}
+
+# A holder without a record is all that is left of a first attempt whose job was removed.
+$other->query(q{SELECT zk_lock_acquire('held'), zk_lock_acquire('held/later'), zk_lock_acquire('held/retry')});
+like($s->query(register('held', 'target')), qr/55000: .* could repeat ticks.*lock is taken.*when the lock is free/s, 'a taken lock refuses mode target');
+is($s->query("SELECT zk_job_schedule('held/later', '1 hour', mode => 'target', first_at => '$t3')"), $t3, 'unless no tick is open');
+is($s->query(register('held/retry', 'retry')), $t0, 'other modes see the claim, and are accepted');
+is($other->query(register('held', 'target')), $t0, 'the holder itself can register the job');
+$other->query('SELECT zk_lock_release_all()');
+
+# The far server reads that there is no record. Before it reads the queue, the near one starts the job.
+$s->query('SELECT pg_advisory_lock(1)');
+$zk->proxy(1, 'delay_answers', 400);
+my @starters;
+foreach my $pause (0.1, 0.3, 0.5, 0.7)
+{
+	my $name = "together $pause";
+	push @starters, my $starter = ZkTest::Session->new($node);
+	$starter->query('SELECT FROM ledger.work');
+	$runner->send(register($name, 'target'));
+	$starter->send("SELECT pg_sleep($pause);" . register($name, 'target') . ';' . due($name, 'target', 'CALL gate()'));
+	unlike($runner->wait, qr/ERROR/, "$name: a server registers a job that another one has just started");
+}
+$zk->proxy(1, 'delay_answers', 0);
+$s->query('SELECT pg_advisory_unlock(1)');
+like($_->wait, qr/^done/m, 'and that one runs it') foreach @starters;
+$_->quit foreach @starters;
+
+# The record is made two hours older, so that tick 0 was open when the schedule was stored.
+foreach my $mode ('no retry', 'retry', 'target')
+{
+	$s->query(schedule_hourly("$_ $mode", "mode => '$mode'")) foreach qw(new missed);
+	my $path = record_path("missed $mode");
+	$zk->set($path, $zk->get($path) =~ s/"since":\d+/'"since":' . ($^T - 7200) . '000000'/er);
+	is($s->query(due("new $mode", $mode)), "done|$t2", "$mode: ticks that closed before the registration are not missed");
+	like($s->query(due("missed $mode", $mode)), qr/WARNING: .* skips 2 ticks before \Q$t2/, "$mode: missed first ticks are reported");
+	unlike($zk->get($path), qr/since/, "$mode: the first tick removes the key");
+}
+
+# Each fault happens while the first of three ticks runs.
+my @faults = (
+	[ 'removed', 'retry', '42704', sub { $s->query("SELECT zk_job_unschedule('$_[0]')") } ],
+	[ 'removed', 'target', '42704', sub { $s->query("SELECT zk_job_unschedule('$_[0]')") } ],
+	[ 'changed', 'retry', '55000', sub { $s->query("SELECT zk_job_schedule('$_[0]', '1 hour', mode => 'target', first_at => '$t3')") } ],
+	[ 'damaged', 'target', '55000', sub { $zk->set(record_path($_[0]), 'no record') } ],
+	[ 'unreachable', 'target', '08001', sub { sql($far, q{ALTER SERVER ledger OPTIONS (SET dbname 'missing')}) },
+		sub { sql($far, q{ALTER SERVER ledger OPTIONS (SET dbname 'postgres')}) } ],
+	[ 'silent', 'target', 'ZK003', sub { $zk->proxy(1, 'freeze') }, sub { $zk->proxy(1, 'pass') } ]);
+foreach my $case (@faults)
+{
+	my ($what, $mode, $code, $cause, $repair) = @$case;
+	my $name = "$what $mode";
+	my $call = due($name, $mode, 'CALL gate()');
+
+	# An outer procedure must be able to go on too.
+	$call = "DO \$do\$ DECLARE o text; t timestamptz; BEGIN @{[ $call =~ s/\)\z/, outcome => o, tick => t)/r ]}; "
+	  . "PERFORM count(*) FROM pg_class; COMMIT; RAISE INFO E'\\n%|%', o, t; END \$do\$" if $what eq 'unreachable';
+	$s->query(register($name, $mode));
+	$gate->query('SELECT pg_advisory_lock(1)');
+	$runner->send($call);
+	wait_for_waiter($far);
+	$cause->($name);
+	$gate->query('SELECT pg_advisory_unlock(1)');
+	my $answer = $runner->wait;
+	$repair->() if $repair;
+	like($answer, qr/WARNING:  $code: job "$name" has completed tick \Q$t0\E, but cannot continue.*^done\|\Q$t0\E/ms, "$name: the call warns, and is done");
+	unlike($answer, qr/ERROR|leak|snapshot/, "$name: it leaves nothing behind");
+	is(runs($name) . $runner->query("SELECT zk_lock_is_held('$name')"), '1f', "$name: one tick has run");
+}
+$s->query(register('second fails', 'retry'));
+like($s->query(due('second fails', 'retry', "SELECT 1 / (\$1 = '$t0')::int")), qr/ERROR:  22012.*call of job "second fails" that has completed tick \Q$t0/s,
+	'the error of a later attempt names the completed tick');
+
+# The recipes
+my %block = named_blocks('doc/job-rules.md');
+$s->query(register('vacuum', 'retry'));
+like($s->query(run_due('vacuum', $_)), qr/ERROR:  25001: .*HINT: .*zklock-run/s, "$_: the error has a hint")
+  foreach 'VACUUM', 'REINDEX DATABASE postgres', 'DO $$ BEGIN VACUUM; END $$';
+unlike($s->query(run_due('vacuum', 'SELECT; SET TRANSACTION ISOLATION LEVEL SERIALIZABLE')), qr/zklock-run/, 'another 25001 has not');
+sql($node, 'CREATE TABLE invoice (n int); ' . $block{'vacuum-schedule'} . q{SELECT zk_job_add_tick('vacuum/invoice')});
+{
+	local @ENV{qw(PGHOST PGPORT)} = ($node->host, $node->port);
+	command_ok([ 'sh', '-c', $block{vacuum} =~ s/\bjobs\b/postgres/gr =~ s/-q/-q -g 4s/r ], 'VACUUM runs as a job');
+}
+is(sql($node, q{SELECT pg_stat_get_vacuum_count('invoice'::regclass)}) . job($node, 'vacuum/invoice', 'state'), '1idle', 'once');
+
+sql($node, <<'END');
+CREATE TABLE steps (n serial, step text);
+CREATE PROCEDURE load_orders(tick timestamptz) LANGUAGE sql AS $$ INSERT INTO steps (step) VALUES ('load') $$;
+CREATE PROCEDURE make_report(tick timestamptz) LANGUAGE sql AS $$ INSERT INTO steps (step) VALUES ('report') $$;
+END
+$s->query(schedule_hourly($_)) foreach qw(load report);
+like($s->query($block{'after-job'}), qr/ERROR: .*load has not finished/, 'a job waits for another one');
+$s->query(run_due('load', 'CALL load_orders($1)'));
+is($s->query($block{'after-job'}) . sql($node, q{SELECT string_agg(step, ' ' ORDER BY n) FROM steps}), "done|${t2}load report", 'and runs after it');
+
+$gate->query('SELECT pg_advisory_lock(1)');
+$s->query(q{SELECT zk_job_add_tick('report')});
+$runner->send(run_due('report', 'CALL gate()'));
+wait_for_waiter($far);
+unlike($s->query($block{'stop-job'}), qr/ERROR/, 'an operator stops a running job');
+like($runner->wait, qr/ERROR:  ZK001/, 'its attempt is aborted');
+is($s->query(run_due('report', 'SELECT')), 'paused|', 'and does not start again');
+$s->query($block{'give-up-tick'});
+is($s->query(run_due('report', 'SELECT')) . job($node, 'report', 'state'), 'not due|idle', 'nor after a skip and the end of the pause');
+
+$_->quit foreach $s, $other, $runner, $gate;
+$_->stop foreach $node, $far, $ledger;
+done_testing();
