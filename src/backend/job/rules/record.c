@@ -400,7 +400,7 @@ zkl_record_read(const char *bytes, size_t len, ZklRecord *record)
 		return false;
 	}
 
-	/* An older version copies keys that it does not know, even obsolete ones. */
+	/* An older version copies unknown keys, even obsolete ones. */
 	if (record->mode == ZKL_JOB_NO_RETRY)
 		zkl_record_clear_retry(record);
 	if (record->added != record->skipped_to)
