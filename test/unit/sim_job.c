@@ -212,6 +212,8 @@ bool
 sim_begin_with_own_schedule(World *w, const char *caller)
 {
 	/* Without a stored schedule, the manual warns of a change of "target". */
+	if (!w->is.exists && w->is.phase != PHASE_NONE && w->attempt.mode != w->is.mode)
+		return false;
 	for (const Tick *tick = w->ticks; !w->is.exists && tick < w->ticks + w->is.nticks; tick++)
 		if (tick->over && tick->in_target != (w->is.mode == ZKL_JOB_TARGET))
 			return false;
@@ -472,6 +474,8 @@ sim_skip(World *w, int64_t up_to)
 		zkl_change_skip(read_for_change(w, &op), &w->record, up_to);
 	while (!end_pass(w, &op));
 
+	w->is.start_unknown |= w->record.scheduled_at == NONE;
+
 	/* The operator has asked for it, so only an open tick needs a warning. */
 	for (int i = 0; i < w->is.nticks; i++)
 		if (w->ticks[i].at <= up_to && zkl_calendar_closes_at(&op.calendar, w->ticks[i].at) <= w->is.now)
@@ -534,6 +538,7 @@ sim_restore_target(World *w)
 	w->is.target_has_lost = w->is.start_unknown = true;
 	tick->in_target = tick->over = false;
 	sim_repair_marks(w);
+	w->is.loss_untold &= w->is.target_tick < tick->at;
 
 	/* The tick before it can be an added one, or one of another schedule. */
 	w->is.may_be_off = true;
