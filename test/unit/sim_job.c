@@ -474,7 +474,7 @@ sim_skip(World *w, int64_t up_to)
 		zkl_change_skip(read_for_change(w, &op), &w->record, up_to);
 	while (!end_pass(w, &op));
 
-	w->is.start_unknown |= w->record.scheduled_at == NONE;
+	w->is.start_unknown |= w->record.first_owed == NONE;
 
 	/* The operator has asked for it, so only an open tick needs a warning. */
 	for (int i = 0; i < w->is.nticks; i++)
@@ -623,8 +623,8 @@ sim_rewrite_by_old_server(World *w)
 
 	zkl_record_clear_retry(record);
 	record->owner = 0;
-	w->is.start_unknown |= record->scheduled_at != NONE;
-	record->floor = record->scheduled_at = NONE;
+	w->is.start_unknown |= record->first_owed != NONE;
+	record->floor = record->first_owed = NONE;
 	record->attempt_timeout = record->timeout;
 	return sim_hash_record(record) != before;
 }
@@ -652,7 +652,7 @@ uint64_t
 sim_hash_record(const ZklRecord *r)
 {
 	int64_t		fields[] = {
-		r->schedule[0], r->mode, r->max_delay, r->timeout, r->first_at, r->skipped_to, r->floor, r->scheduled_at, r->added, r->paused,
+		r->schedule[0], r->mode, r->max_delay, r->timeout, r->first_at, r->skipped_to, r->floor, r->first_owed, r->added, r->paused,
 		r->retry_delay, r->max_attempts, r->last_tick, r->token, r->tick, r->caller[0], r->started_at, r->unreported,
 		r->unreported ? r->attempt_timeout : 0, r->duration, r->failures, r->tried, r->tried_tick, r->found_dead_at,
 		r->error_token, r->error_at, r->owner, r->turns.deadline, r->turns.tick

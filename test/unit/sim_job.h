@@ -74,7 +74,7 @@ typedef struct Facts
 	int			nticks;
 	ZklJobMode	mode;			/* of the latest schedule */
 	bool		exists;			/* the job has a schedule */
-	bool		start_unknown;	/* the record lacks the time of the schedule */
+	bool		start_unknown;	/* the record lacks the first owed tick */
 	bool		target_has_lost;	/* anything, ever */
 	bool		floor_lost;		/* an older server has dropped that key */
 	bool		orphan;			/* the attempt's job record was removed */

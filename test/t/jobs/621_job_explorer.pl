@@ -31,7 +31,7 @@ my %faults = (
 	'a row without a tick counts as a reset' => [ 1, 'call.c', 'call->row != ZKL_ROW_HAS_PROGRESS', 'call->row == ZKL_ROW_MISSING' ],
 	'a first attempt that has not claimed its tick is forgotten' =>
 	  [ 1, 'change.c', 'if (zkl_change_needs_lock(record, old) &&', 'if (started != NONE && zkl_change_needs_lock(record, old) &&' ],
-	'a first tick is missed in silence' => [ 2, 'call.c', 'if (first < call->plan.tick)', 'if (false)' ],
+	'a first tick is missed in silence' => [ 2, 'call.c', 'if (is_new &&', 'if (false &&' ],
 	'zk_job_run ignores the skip' => [ 1, 'call.c', 'make_plan(call, record, zkl_status_excluded(record))', 'make_plan(call, record, ZKL_CALENDAR_NONE)' ],
 	'a missing row replaces the error of an attempt' => [ 5, 'call.c', 'if (!keeps_error)', 'if (true)' ],
 	'a key is not stored' => [ 7, 'record.c', '&& record->unreported && *number != record->timeout', '&& false' ]);

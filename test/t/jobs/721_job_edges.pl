@@ -56,12 +56,12 @@ $s->query('SELECT pg_advisory_unlock(1)');
 like($_->wait, qr/^done/m, 'and that one runs it') foreach @starters;
 $_->quit foreach @starters;
 
-# The record is made two hours older, so that tick 0 was open when the schedule was stored.
+# The record is changed as if the schedule had been stored while tick 0 was open.
 foreach my $mode ('no retry', 'retry', 'target')
 {
 	$s->query(schedule_hourly("$_ $mode", "mode => '$mode'")) foreach qw(new missed);
 	my $path = record_path("missed $mode");
-	$zk->set($path, $zk->get($path) =~ s/"since":\d+/'"since":' . ($^T - 7200) . '000000'/er);
+	$zk->set($path, $zk->get($path) =~ s/"since":\d+/'"since":' . ($^T - 150 * 60) . '000000'/er);
 	is($s->query(due("new $mode", $mode)), "done|$t2", "$mode: ticks that closed before the registration are not missed");
 	like($s->query(due("missed $mode", $mode)), qr/WARNING: .* skips 2 ticks before \Q$t2/, "$mode: missed first ticks are reported");
 	unlike($zk->get($path), qr/since/, "$mode: the first tick removes the key");

@@ -32,22 +32,15 @@ zkl_call_join(ZklCall *call, const ZklRecord *record)
 	return call->mode == record->mode && call->has_target == (record->mode == ZKL_JOB_TARGET);
 }
 
-/*
- * A plan counts the missed ticks from the progress or the skip. A new job has neither. It has missed the
- * ticks that were open at any time since its schedule was stored.
- */
+/* A plan counts the missed ticks from the progress or the skip. A new job has neither. */
 static void
 count_first_missed(ZklCall *call, const ZklRecord *record)
 {
 	const ZklProgress *progress = &call->progress;
-	int64_t		first;
+	bool		is_new = zkl_later(progress->skipped_to, zkl_later(progress->last, progress->unfinished)) == ZKL_CALENDAR_NONE;
 
-	if (record->scheduled_at == ZKL_CALENDAR_NONE || !call->uses_stored ||
-		zkl_later(progress->skipped_to, zkl_later(progress->last, progress->unfinished)) != ZKL_CALENDAR_NONE)
-		return;
-	first = zkl_calendar_next_open(&call->calendar, ZKL_CALENDAR_NONE, record->scheduled_at);
-	if (first < call->plan.tick)
-		call->plan.skipped = zkl_calendar_count_between(&call->calendar, first - 1, call->plan.tick);
+	if (is_new && call->uses_stored && record->first_owed != ZKL_CALENDAR_NONE && record->first_owed < call->plan.tick)
+		call->plan.skipped = zkl_calendar_count_between(&call->calendar, record->first_owed - 1, call->plan.tick);
 }
 
 /* Plans the ticks after "skipped_to". Returns true if one is to run. */

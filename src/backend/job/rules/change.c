@@ -245,7 +245,7 @@ zkl_change_schedule(ZklChange *change, ZklRecord *record, const ZklDefinition *d
 	if (!exclude_started(change, record, definition))
 		return ZKL_CHANGE_REPEATS;
 	if (!has_same_ticks(old, record))
-		record->scheduled_at = record->skipped_to == NONE ? change->now : NONE;
+		record->first_owed = record->skipped_to == NONE ? zkl_calendar_next_open(&definition->calendar, NONE, change->now) : NONE;
 	note_loss(change, record, definition);
 	return ZKL_CHANGE_OK;
 }

@@ -97,7 +97,7 @@ static const Key keys[] = {
 	{"limit", TYPE_LIMIT, AT(attempt_timeout), 0},
 
 	/* Without this one, a first tick can be missed without a warning. */
-	{"since", TYPE_INSTANT, AT(scheduled_at), 0},
+	{"since", TYPE_INSTANT, AT(first_owed), 0},
 
 	{"error", TYPE_TEXT, AT(error), ZKL_ERROR_SIZE} /* must be last */
 };

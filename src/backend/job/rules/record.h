@@ -124,8 +124,8 @@ typedef struct ZklRecord
 	int64_t		skipped_to;
 	int64_t		added;			/* until it is done; equal to skipped_to */
 	int64_t		floor;			/* until a later tick is done */
-	int64_t		scheduled_at;	/* when the schedule was stored; kept only
-								 * until its first tick is done */
+	int64_t		first_owed;		/* the first tick that a new schedule could
+								 * run; kept until a tick is done */
 
 	/* The latest attempt. */
 	int64_t		token;			/* of its lock; 0 = there was none */

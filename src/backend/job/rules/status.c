@@ -75,7 +75,7 @@ set_last_tick(ZklRecord *record, int64_t tick)
 
 	record->last_tick = tick;
 	if (tick != ZKL_CALENDAR_NONE && tick >= record->first_at)
-		record->scheduled_at = ZKL_CALENDAR_NONE;
+		record->first_owed = ZKL_CALENDAR_NONE;
 	if (tick != ZKL_CALENDAR_NONE && tick == record->tried_tick && strncmp(record->error, ZKL_LIMIT_TEXT, strlen(ZKL_LIMIT_TEXT)) == 0)
 		set_error(record, zkl_status_format("the tick is done despite its error%s", cause != NULL ? cause : ""));
 }
