@@ -162,6 +162,7 @@ static bool
 exclude_started(ZklChange *change, ZklRecord *record, const ZklDefinition *definition)
 {
 	const ZklRecord *old = definition->old;
+	int64_t		of_other_mode = old->mode == ZKL_JOB_TARGET ? change->claimed : NONE;
 	int64_t		started = NONE;
 
 	if (!change->exists && record->mode != ZKL_JOB_TARGET)
@@ -172,7 +173,7 @@ exclude_started(ZklChange *change, ZklRecord *record, const ZklDefinition *defin
 	else if (record->mode == old->mode)
 	{
 		/* The progress is kept, so only what was excluded must stay so. */
-		started = zkl_earlier(zkl_status_started(old), zkl_status_excluded(old));
+		started = zkl_earlier(zkl_later(zkl_status_started(old), of_other_mode), zkl_status_excluded(old));
 	}
 	else
 	{
