@@ -17,5 +17,6 @@ my @demo = ('test/demo', '--plain-target', '--coordinator', $ENV{ZKLOCK_COORDINA
 ok(IPC::Run::run(\@demo, '<', \undef, '>&', \my $output), 'the demo succeeds');
 like($output, qr/^owner\@ledger=> \\i sql\/zklock-target\.sql$/m, 'an ordinary role runs the file');
 unlike($output, qr/\@ledger=> CREATE EXTENSION/, 'instead of creating the extension');
+like($output, qr/^ A is cut off .*\n A is aborted .*\n B has the lock /m, 'a holder that is cut off is aborted before the lock moves');
 like($output, qr/all \d+ checks passed/, 'and the job behaves as described');
 done_testing();
