@@ -15,11 +15,11 @@ use BenchMeasure;
 use BenchRuns;
 use BenchServer;
 
-our @EXPORT = qw(tell_users users_table explain figure note beside cost changed number us per_second with_interval before_all how_made wrapped table write_page
+our @EXPORT = qw(tell_users conclude is_conclusive users_table explain figure note beside cost changed number us per_second with_interval before_all how_made wrapped table write_page
   write_pages regressions);
 
 my %made;
-my (@headings, %told, %header, %explained, @figures, @notes, @beside, @costs, @changes);
+my (@conclusions, @headings, %told, %header, %explained, @figures, @notes, @beside, @costs, @changes);
 my $regressions = 0;
 
 # How many rows are worse than in the other checkout.
@@ -28,14 +28,24 @@ sub regressions { return $regressions; }
 # Fewer runs give no interval that a verdict could rest on.
 sub has_verdicts { return $runs >= 5; }
 
+# is_conclusive(\@ratios): false if their interval includes 1.
+sub is_conclusive
+{
+	my ($ratios) = @_;
+	my ($low, $high) = interval(@$ratios);
+	return @$ratios == 1 || $high < 1 || 1 < $low;
+}
+
+# conclude($sentence): add a result to the first paragraph of the page for users.
+sub conclude { my ($sentence) = @_; push @conclusions, $sentence; return; }
+
 # tell_users($heading, $what, $zklock, $beside, \@ratios, $unit): a line of the page for users, below
 # this heading. The default unit is ×.
 sub tell_users
 {
 	my ($heading, $what, $zklock, $beside, $ratios, $unit) = @_;
-	my ($low, $high) = interval(@$ratios);
-	my $ratio = @$ratios > 1 && $low <= 1 && 1 <= $high
-	  ? sprintf('inconclusive (%s to %s)', number($low), number($high)) : with_interval($ratios, $unit // '×');
+	my $ratio = is_conclusive($ratios) ? with_interval($ratios, $unit // '×')
+	  : sprintf('inconclusive (%s to %s)', map { number($_) } interval(@$ratios));
 	users_table($heading, '| | zklock | compared with | ratio |', "| $what | $zklock | $beside | $ratio |");
 	return;
 }
@@ -196,9 +206,13 @@ sub write_pages
 
 	write_page('performance.md',
 		"# Performance\n\n",
-		wrapped('A ratio is the figure of zklock divided by that of the other client; "as fast" marks the inverse. The range in '
-			. 'parentheses is its confidence interval. If that includes 1, the comparison is inconclusive. Each column is a '
-			. 'separate median, so the ratio can differ from the quotient of the two figures.'),
+		wrapped(join ' ', 'zklock is compared with the usual lock client of each coordinator: Apache Curator on ZooKeeper, and on etcd '
+			. '`concurrency.Mutex` of etcd\'s Go client, which this page calls Go\'s Mutex.', @conclusions),
+		"\n",
+		wrapped('Each ratio is zklock\'s figure divided by the other one. A ratio that is marked "as fast" is the inverse. The range in '
+			. 'parentheses is the confidence interval. If it includes 1, the runs showed no clear difference, and the table says '
+			. '"inconclusive". Each column is a separate median, so a ratio can differ from the quotient of the two figures beside '
+			. 'it.'),
 		"\n",
 		(map { ("## $_\n\n", table($header{$_}, @{ $told{$_} }), "\n", $explained{$_} ? (wrapped($explained{$_}), "\n") : ()) } @headings),
 		$opt{plots} ? ("## Scaling with the number of connections\n\n", "![latency by number of connections](performance-latency.svg)\n\n",

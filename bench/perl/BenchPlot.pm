@@ -44,8 +44,8 @@ sub draw
 	my @svg;
 	push @svg, $dark, qq(<rect width="$width" height="$height" fill="#fff"/>);
 	push @svg, _text($width / 2, 24, 'middle', $plot{title}, 'font-size="15"');
-	push @svg, _text(($left + $width - $right) / 2, $height - 12, 'middle', $plot{x});
-	push @svg, _text(16, $middle, 'middle', $plot{y}, qq(transform="rotate(-90 16 $middle)"));
+	push @svg, _text(($left + $width - $right) / 2, $height - 12, 'middle', "$plot{x} (logarithmic)");
+	push @svg, _text(16, $middle, 'middle', "$plot{y} (logarithmic)", qq(transform="rotate(-90 16 $middle)"));
 	foreach my $tick (grep { $_ >= $low && $_ <= $high } @ticks)
 	{
 		my $y = $py->($tick);

@@ -231,7 +231,8 @@ sub measure_breaking
 	$r->{broke} = ($broke ? '' : 'more than ') . number($full);
 	if ($broke)
 	{
-		$r->{error} = $error ? $error =~ s/"new\/\d+"/"…"/r : sprintf 'throughput falls by %d %%', 100 * (1 - $rates[-1] / max(@rates));
+		$r->{error} = !$error ? sprintf('throughput falls by %d %%', 100 * (1 - $rates[-1] / max(@rates)))
+		  : $error =~ /refused lock/ ? 'new locks are refused' : $error =~ s/"new\/\d+"/"…"/r;
 		$r->{lasts} = thousands($full * 1024 / SMALL) . ' cycles';
 		sleep $server->query(q{SELECT setting::int / 1000 FROM pg_settings WHERE name = 'zklock.session_timeout'});
 		$r->{kept} = $server->query(q{SELECT state FROM zk_locks WHERE name = 'kept'});
@@ -276,7 +277,7 @@ END
 		etcd => <<'END',
 **On etcd**, the first limit is the database size. History grows with each cycle until it is compacted. At 2 GB, or
 `--quota-backend-bytes`, etcd raises an alarm and no new lock can be acquired. The alarm can come late
-([etcd.md](etcd.md)); the table counts cycles until etcd refuses a lease. With a retention of one hour,
+([etcd.md](etcd.md)); the table counts cycles until etcd refuses a new session. With a retention of one hour,
 the database holds up to two hours of history. A sustained rate above that in the table needs a shorter retention or a larger
 quota, and longer names need more space. The next limit is the disk. A lock's queue is limited to about 100,000 contenders,
 because zklock rejects responses above 64 MB.
@@ -285,13 +286,14 @@ END
 	write_page('capacity.md',
 		"# Capacity\n\n",
 		wrapped('One coordinator serves many PostgreSQL servers. Its busiest node, the leader, limits the throughput. The table shows '
-			. 'what each additional server, lock and cycle (one acquisition and release) costs that node, with cycles at the highest '
-			. 'rate of this machine, and when a small node fails. Rows that begin with "estimate" are linear extrapolations.'),
+			. 'what each server, each held lock and each cycle costs the leader. A cycle is one acquisition and one release of a '
+			. 'lock. The last rows show when a node with little memory fails. Rows that begin with "estimate" are linear '
+			. 'extrapolations.'),
 		"\n", table('| | ' . join(' | ', @$products) . ' |', @rows), "\n",
-		wrapped('Plan with the figures for single connections, because only concurrent requests of one server are batched. Keep half of '
-			. 'the processor idle: a busy node responds late, which shortens leases. Give a node at least twice the heap that its '
-			. 'locks use, to allow for garbage, and give etcd memory for its database too. The limit for one server is '
-			  . '`zklock.max_locks`.'),
+		wrapped('Plan with the rows for one connection on each server. Many connections of one server cost less, because its worker '
+			. 'batches their requests. Keep half of the leader\'s processor idle: a busy node responds late, which shortens the '
+			. 'servers\' leases. Give a node at least twice the heap that its locks use, to allow for garbage, and give etcd memory '
+			. 'for its database too. One server holds at most `zklock.max_locks` locks.'),
 		"\n",
 		(map { (wrapped(join ' ', split /\n/, $text{$_}), "\n") } @$products),
 		wrapped(how_made(sprintf 'Each was measured once, the rates for %d s, on %s.', 2 * $seconds,
