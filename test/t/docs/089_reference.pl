@@ -76,6 +76,17 @@ my @functions = split /\n/, $node->safe_psql('postgres', "$signatures $of_zklock
 same([ split /\n/, $node->safe_psql('postgres', "$signatures pronamespace = 'doc'::regnamespace") ], \@functions, 'functions and procedures');
 is(scalar(@declared), scalar(@functions), 'each has one entry');
 
+# The table of all functions. Its level is the lowest one with which a role can call the function.
+my @levels = qw(transaction job fence monitor operate);
+$node->safe_psql('postgres', qq{CREATE ROLE "level $_"; SELECT zk_grant('level $_', '$_')}) foreach @levels;
+my %lowest = ('' => 'superuser', "@levels" => 'any', 'transaction job' => '`transaction`', 'monitor operate' => '`monitor`');
+my @required = map { my ($name, $granted) = split /\|/, $_, 2; "$name: " . ($lowest{$granted} // "`$granted`") }
+  split /\n/, $node->safe_psql('postgres', qq{SELECT proname, array_to_string(ARRAY(SELECT level FROM unnest(string_to_array('@levels', ' ')) level
+	WHERE has_function_privilege('level ' || level, p.oid, 'EXECUTE')), ' ') FROM pg_proc p WHERE $of_zklock});
+my @listed = map { $_->[1] =~ /\w/ && $_->[0] =~ /^\[`(\w+)`\]\(#\1\)$/ ? "$1: $_->[2]" : "@$_" }
+  grep { $_->[0] !~ /^\*\*/ } table_rows($reference, 'function');
+same(\@listed, \@required, 'rows of the table of functions');
+
 # What passes while a lock is lost: the first section, and a few more
 my ($first) = $reference =~ /^## Functions\n(.*?)^## /ms;
 my ($more) = $reference =~ /\[the lock functions\]\(#functions\), (.*?),\swith\ssimple/s or die 'what passes while a lock is lost?';
