@@ -15,8 +15,8 @@ sub blocks { my ($page) = @_; return slurp_file("$root/$page") =~ /^```\w+ ([\w-
 my %readme = blocks('README.md');
 my %block = blocks('doc/install.md');
 my %usage = blocks('doc/usage.md');
-is_deeply([ sort keys %readme ], [qw(demo etcd first-lock guard job next-holder schedule shell stale)], 'the blocks of the README');
-is_deeply([ sort keys %block ], [qw(backend-grants etcd-settings extension grants install ledger-grants packages zookeeper zookeeper-settings)],
+is_deeply([ sort keys %readme ], [qw(abort demo etcd first-lock guard job release remove schedule second-database stale working zookeeper)], 'the blocks of the README');
+is_deeply([ sort keys %block ], [qw(backend-grants etcd-settings extension grants install ledger-grants packages zookeeper-settings)],
 	'the blocks of doc/install.md');
 # test/package runs what builds and installs packages; test/fresh is for what needs an empty machine.
 # The blocks "several" and "wait" are run by the tests of those functions.
@@ -27,23 +27,22 @@ my $node = PostgreSQL::Test::Cluster->new('a');
 $node->init;
 
 # The README: the settings of its pg_createcluster command, and the first lock right after the start
-my %option = ($readme{$kind} // $block{$kind}) =~ / -o ([\w.]+)=(\S+)/g;
+my %option = $readme{$kind} =~ / -o ([\w.]+)=(\S+)/g;
 my $port = $zk->hosts =~ s/.*://r;
 $option{'zklock.hosts'} =~ s/:\d+$/:$port/ or die 'no address in the README';
 $node->append_conf('postgresql.conf', "$_ = '$option{$_}'") foreach sort keys %option;
 $node->start;
 my $sql = sub { return $node->safe_psql('postgres', $_[0]) };
 $sql->('CREATE DATABASE jobs; CREATE DATABASE accounts');
-my (undef, $tour, $refusal) = $node->psql('jobs', join '', @readme{qw(first-lock guard next-holder stale)});
-like($tour, qr/\A\d+\nt\n\d+\nt\z/, 'two holders acquire and release the first lock');
-like($refusal, qr/\A[^\n]*ERROR:  fencing token \d+ for "invoices" is stale/, 'and the first one is refused afterwards');
+my (undef, $tour, $refusal) = $node->psql('jobs', join '', @readme{qw(first-lock release working)}, "ROLLBACK;\n", @readme{qw(guard stale)});
+like($tour, qr/\A\d+\nt\n\d+\n\d+\nt\n\d+\nt\z/, 'each holder acquires and releases the first lock');
+like($refusal, qr/\A[^\n]*ERROR:  fencing token \d+ for "invoices" is stale/, 'and a former one is refused afterwards');
 like($node->safe_psql('jobs', $readme{schedule} . $readme{job}), qr/\A(.+)\ndone\|\1\nnot due\|\z/, 'the first job runs once');
 $node->safe_psql('jobs', q{SELECT zk_job_unschedule('statistics')});
 
 {
 	local @ENV{qw(PGHOST PGDATABASE)} = ($node->host, 'jobs');
-	my ($command) = $readme{shell} =~ /-c '(.*)'/;
-	like((run_command([ split ' ', $command =~ s/5440/$node->port/er ]))[0], qr/^\d+$/, 'zklock-run passes a token');
+	like((run_command([ 'zklock-run', '-p', $node->port, qw(--grace 1s backup -- printenv ZKLOCK_TOKEN) ]))[0], qr/^\d+$/, 'zklock-run passes a token');
 }
 
 # The job of doc/ticks.md beside a stored schedule, with a second database as the target

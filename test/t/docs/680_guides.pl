@@ -9,7 +9,7 @@ use warnings;
 
 use PostgreSQL::Test::Utils;
 use Test::More;
-use ZkManual qw(blocks_of check_output reader_session);
+use ZkManual qw(blocks_of named_blocks check_output reader_session);
 use ZkTest;
 
 my $pg_config = $ENV{PGCONFIG} || 'pg_config';
@@ -28,6 +28,7 @@ my $zk;
 my %node;       # by the port in the manual
 my %session;    # by the comment that begins a block; '' is the session that the page began with
 my ($current, $waiting);
+my $meanwhile;  # what the reader does in another terminal while the next block runs
 
 sub control
 {
@@ -66,12 +67,17 @@ sub as_postgres
 my @commands = (
 	[ qr/^(test\/\w+) +#/, sub { return -x $_[0] ? '' : "ERROR: no program $_[0]" } ],
 	[ qr/^(apt-get|make) /, sub { return '' } ],
-	[ qr/^service (etcd) start$/, sub { $zk = coordinator(tick => 2000)->start; return '' } ],
+	[ qr/^service (etcd|zookeeper) start$/, sub { $zk = coordinator(tick => 2000)->start; return '' } ],
 	[ qr/^pg_createcluster 17 (\w+) --port (\d+) --start(.*)/, \&create_cluster ],
+	[ qr/^pg_dropcluster --stop 17 (locks|ledger)$/, sub { return '' } ],    # the test stops them at its end
 	[ qr/^pg_conftool 17 locks set (\w+) ('.*')$/, sub { $node{5440}->append_conf('postgresql.conf', "$_[0] = $_[1]"); return '' } ],
 	[ qr/^pg_ctlcluster 17 locks (restart)$/, sub { control($node{5440}, $_[0]); return '' } ],
-	[ qr/^su - postgres -c 'psql -p (\d+) (\w+)'$/, sub { $session{''} = reader_session($node{ $_[0] }, $_[1]); return '' } ],
+	[ qr/^su - postgres -c 'psql -p (\d+) (\w+)'\z/, sub { $session{''} = reader_session($node{ $_[0] }, $_[1]); return '' } ],
+	[ qr/^su - postgres -c '(.*)' <<'END'\n((?s:.*))^END$/m, sub { return as_postgres($_[0], \$_[1]) } ],
 	[ qr/^su - postgres -c (['"])(.*)\1(?: <(\S+))?$/, sub { return as_postgres(@_[ 1, 2 ]) } ]);
+
+# A command is one line, together with its here-document.
+sub commands_of { my ($text) = @_; return $text =~ /^(.*<<'END'\n(?s:.*?)^END|.+)$/mg; }
 
 sub run_shell
 {
@@ -96,6 +102,13 @@ sub run_sql
 		like($session->wait, qr/^ +\d+\n\(1 row\)$/m, "$current has got the lock that it waited for");
 		undef $waiting;
 	}
+	if ($meanwhile)
+	{
+		$session->send($text);
+		$meanwhile->();
+		undef $meanwhile;
+		return $session->wait // die "no answer to: $text";
+	}
 	my ($lock) = $text =~ /\('(.*)'\);  -- waits$/m or return $session->query(with_real_ports($text));
 	($waiting = $session)->send($text);
 	$node{5440}->poll_query_until('postgres', "SELECT count(*) = 2 FROM zk_lock_queue('$lock')") or die 'the request does not wait';
@@ -103,11 +116,17 @@ sub run_sql
 }
 
 # Moves the clocks close to the next full minute, at which pg_cron calls the job.
+sub approach_next_minute
+{
+	my $second = (time + $shift) % 60;
+	$clock->shift_by($shift += 58 - $second) if $second < 58;
+	return;
+}
+
 sub await_run
 {
 	my ($job) = @_;
-	my $second = (time + $shift) % 60;
-	$clock->shift_by($shift += 58 - $second) if $second < 58;
+	approach_next_minute();
 	$node{5440}->poll_query_until('postgres', <<"END") or die "$job does not run: " . sql($node{5440}, 'TABLE cron.job_run_details');
 SELECT last_tick IS NOT NULL AND NOT EXISTS (SELECT FROM cron.job_run_details WHERE status <> 'succeeded') FROM zk_jobs WHERE name = '$job'
 END
@@ -121,8 +140,10 @@ sub follow
 	$current = '';
 	foreach my $block (blocks_of($page))
 	{
+		next if $block->{name} eq (on_etcd() ? 'zookeeper' : 'etcd');
 		(delete $before{ $block->{name} } // sub { })->();
-		my $printed = $block->{language} eq 'sql' ? run_sql($block->{text}) : join '', map { run_shell($_) } split /\n/, $block->{text};
+		my $printed = $block->{language} eq 'sql' ? run_sql($block->{text}) : join '', map { run_shell($_) } commands_of($block->{text});
+		$block->{output} =~ s/\bZooKeeper\b/etcd/g if on_etcd() && defined $block->{output};
 		check_output($block, $printed, "$page: $block->{name}");
 	}
 	is_deeply([ keys %before ], [], "$page has the blocks that this test prepares");
@@ -131,10 +152,40 @@ sub follow
 	return;
 }
 
-follow('README.md', shell => sub { is(sql($node{5440}, slurp_file('README.md') =~ /`(SELECT zk_job_unschedule.*?)`/), 't', 'the job is removed') });
+sub stop_coordinator_during_sleep
+{
+	$node{5440}->poll_query_until('postgres', q{SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'}) or die 'the holder does not sleep';
+	$zk->stop_node(1);
+	return;
+}
+
+follow('README.md',
+	abort => sub { $meanwhile = \&stop_coordinator_during_sleep },
+	guard => sub {
+		is($session{''}->query('\echo :LAST_ERROR_SQLSTATE'), 'ZK001', 'the abort has the SQLSTATE that the README names');
+		$zk->start_node(1);
+	},
+	remove => sub { is(sql($node{5440}, slurp_file('README.md') =~ /`(SELECT zk_job_unschedule.*?)`/), 't', 'the job is removed') });
 follow('doc/usage.md');
 follow('doc/fencing.md');
-follow('doc/scheduled-jobs.md', 'first-run' => sub { await_run('report') }, night => sub { await_run('billing/nightly') });
+
+# The queries under "Did it run?" must show a job that fails beside one that succeeds.
+sub break_billing
+{
+	my %guide = named_blocks('doc/scheduled-jobs.md');
+	sql($node{5440}, q{ALTER USER MAPPING FOR billing SERVER ledger OPTIONS (SET password 'wrong')});
+	approach_next_minute();
+	ok(defined poll_until(sub { sql($node{5440}, $guide{calls}) =~ /\Areport\|succeeded\|.*\nbilling\|failed\|ERROR: +could not connect/ }),
+		'the query of the calls shows the job that fails');
+	like(sql($node{5440}, $guide{state}), qr/^idle\|.*could not connect/, 'and zk_jobs shows it only in last_error');
+	return;
+}
+
+follow('doc/scheduled-jobs.md',
+	'first-run' => sub { await_run('report') },
+	night => sub { await_run('billing/nightly') },
+	'remove-target' => \&break_billing);
+is(slurp_file("$home/.pgpass"), '', 'the password is removed');
 
 my ($server, $target) = @node{ 5440, 5441 };
 is(sql($target, q{SELECT day = current_date - 1 FROM entry}, 'accounts'), 't', 'the sum has the date of its orders');

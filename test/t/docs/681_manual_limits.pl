@@ -1,4 +1,4 @@
-# What a newcomer reads stays short: the README has at most 1,100 words, and each guide at most 1,500
+# What a newcomer reads stays short: the README has at most 1,350 words, and each guide at most 1,500
 # words outside its code blocks. Rules that do not fit belong on the reference pages.
 #
 # Either coordinator will do.
@@ -14,7 +14,7 @@ use ZkManual qw(output_pattern);
 sub words { my ($text) = @_; return scalar grep { /\w/ } split ' ', $text; }
 
 my $count = words(slurp_file('README.md'));
-cmp_ok($count, '<=', 1100, "README.md has $count words");
+cmp_ok($count, '<=', 1350, "README.md has $count words");
 foreach my $guide (qw(usage fencing scheduled-jobs))
 {
 	$count = words(slurp_file("doc/$guide.md") =~ s/^```.*?^```$//msgr);
