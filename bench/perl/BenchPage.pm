@@ -211,8 +211,7 @@ sub write_pages
 		"\n",
 		wrapped('Each ratio is zklock\'s figure divided by the other one. A ratio that is marked "as fast" is the inverse. The range in '
 			. 'parentheses is the confidence interval. If it includes 1, the runs showed no clear difference, and the table says '
-			. '"inconclusive". Each column is a separate median, so a ratio can differ from the quotient of the two figures beside '
-			. 'it.'),
+			. '"inconclusive". Each column is a separate median, so a ratio can differ from the quotient of the two figures beside it.'),
 		"\n",
 		(map { ("## $_\n\n", table($header{$_}, @{ $told{$_} }), "\n", $explained{$_} ? (wrapped($explained{$_}), "\n") : ()) } @headings),
 		$opt{plots} ? ("## Scaling with the number of connections\n\n", "![latency by number of connections](performance-latency.svg)\n\n",

@@ -287,8 +287,8 @@ END
 		"# Capacity\n\n",
 		wrapped('One coordinator serves many PostgreSQL servers. Its busiest node, the leader, limits the throughput. The table shows '
 			. 'what each server, each held lock and each cycle costs the leader. A cycle is one acquisition and one release of a '
-			. 'lock. The last rows show when a node with little memory fails. Rows that begin with "estimate" are linear '
-			. 'extrapolations.'),
+			. 'lock; cycles were measured at the highest rate of this machine. The last rows show when a node with little memory '
+			. 'fails. Rows that begin with "estimate" are linear extrapolations.'),
 		"\n", table('| | ' . join(' | ', @$products) . ' |', @rows), "\n",
 		wrapped('Plan with the rows for one connection on each server. Many connections of one server cost less, because its worker '
 			. 'batches their requests. Keep half of the leader\'s processor idle: a busy node responds late, which shortens the '
