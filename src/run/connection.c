@@ -289,17 +289,27 @@ find_schema(Connection *connection)
 /*
  * Sets the holder, or leaves it empty. A server's name that is not ASCII is left out, because the
  * database's encoding can change it, or make the statement fail.
+ *
+ * Also sets job_timeout. The server waits up to its session timeout for the record of a job.
  */
 static bool
 identify_backend(Connection *connection)
 {
 	send_statement(connection,
-				   "SELECT CASE WHEN name OPERATOR(pg_catalog.~) '^[ -~]*$' THEN name END, pg_catalog.pg_backend_pid() "
+				   "SELECT CASE WHEN name OPERATOR(pg_catalog.~) '^[ -~]*$' THEN name END, pg_catalog.pg_backend_pid(), "
+				   "pg_catalog.date_part('epoch', pg_catalog.current_setting('zklock.session_timeout', true)::pg_catalog.interval) "
 				   "FROM pg_catalog.current_setting('zklock.server_name', true) name",
 				   NULL, NULL);
+	connection->job_timeout = REPLY_TIMEOUT;
 	if (connection_await(connection, zkl_now() + REPLY_TIMEOUT))
+	{
+		ZklTime		session_timeout = ZKL_MS(1000) * strtol(PQgetvalue(connection->result, 0, 2), NULL, 10);
+
 		snprintf(connection->holder, sizeof(connection->holder), "%s\", process %s,",
 				 PQgetvalue(connection->result, 0, 0), PQgetvalue(connection->result, 0, 1));
+		if (session_timeout > REPLY_TIMEOUT)
+			connection->job_timeout = session_timeout;
+	}
 	return !connection->in_flight && PQstatus(connection->pg) == CONNECTION_OK;
 }
 
@@ -396,7 +406,7 @@ end_own_attempt(Connection *connection, const char *error, ZklTime until)
 static bool
 end_job(Connection *connection, const char *error)
 {
-	ZklTime		until = zkl_now() + REPLY_TIMEOUT;
+	ZklTime		until = zkl_now() + connection->job_timeout;
 	const char *cause;
 
 	for (;;)

@@ -37,6 +37,7 @@ typedef struct Connection
 	char		schema[256];	/* of the extension, quoted */
 	char		holder[512];	/* this backend; see nesting.c */
 	bool		lacks_extension;
+	ZklTime		job_timeout;	/* for the reply to a job's begin or end */
 	int64_t		token;			/* of this run's grant; 0 until then */
 	bool		in_flight;		/* a statement has not completed */
 	PGresult   *result;			/* of the last statement, or NULL */

@@ -206,7 +206,7 @@ begin_job(Connection *connection)
 	(void) gethostname(host, sizeof(host) - 1);
 	connection_send_call(connection, IF_NOT_HELD, SELECT_JOB, "zk_job_begin", "$2::pg_catalog.text",
 						 host[0] != '\0' ? host : "zklock-run");
-	if (!connection_await(connection, zkl_now() + REPLY_TIMEOUT) || is_standby(connection))
+	if (!connection_await(connection, zkl_now() + connection->job_timeout) || is_standby(connection))
 		return false;
 	if (strcmp(PQgetvalue(connection->result, 0, 1), "started") != 0)
 		close_and_exit(connection, 0);
