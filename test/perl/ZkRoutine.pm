@@ -54,7 +54,7 @@ our @SCENARIOS = (
 		name => 'nonvoter, silent, reset',
 		short => 60,
 		prepare => sub { move_to($zk, \@servers, 1); list_nonvoter() },
-		run => sub { silence(3); reset_during_ticks(on_etcd() ? $timeout / 8 : 0) },
+		run => sub { silence(3); reset_during_ticks() },
 	},
 	{ name => 'idle', idle => 1, healthy => 1, run => sub { sleep 120; $workload->try_lock($_) foreach @servers } });
 
@@ -216,11 +216,9 @@ sub reload
 # A round trip to any node takes 150 ms.
 sub move_away { return $zk->proxy(undef, 'delay', 75); }
 
-# Reset all connections, and try a lock as soon as a server says that it is connected again. The outage ends
-# then, or $check seconds later: etcd.md, "Diverged members", announces that if half of the list does not answer.
+# Reset all connections, and try a lock as soon as a server says that it is connected again. The outage ends then.
 sub reset_connections
 {
-	my ($check) = @_;
 	sleep 1;
 	my %connects = map { ($_->name => session_value($_, 'connects')) } @servers;
 	my $from = time;
@@ -232,7 +230,7 @@ sub reset_connections
 			foreach my $server (@connected)
 			{
 				@waiting = grep { $_ != $server } @waiting;
-				$workload->outage($server, $from, time + ($check // 0));
+				$workload->outage($server, $from, time);
 				$workload->try_lock($server);
 			}
 			return !@waiting;
@@ -242,8 +240,7 @@ sub reset_connections
 
 sub reset_during_ticks
 {
-	my ($check) = @_;
-	return $workload->during_ticks($servers[0], [qw(local target)], sub { reset_connections($check) });
+	return $workload->during_ticks($servers[0], [qw(local target)], \&reset_connections);
 }
 
 # The worker leaves a silent node after T/4 ("Timeouts" in etcd.md and zookeeper.md).
