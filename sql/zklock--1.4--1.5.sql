@@ -19,3 +19,4 @@ CREATE OR REPLACE VIEW @extschema@.zk_fence_remote AS
 		FROM @extschema@.zk_fence) AS marks;
 
 COMMENT ON COLUMN @extschema@.zk_fence_remote.passed IS 'returned by an INSERT: false if that tick or a later one was done; in a SELECT, true if a reset has cleared the tick, and otherwise null';
+COMMENT ON COLUMN @extschema@.zk_session.coordinator_version IS 'version of that server; NULL if it reports none';

@@ -507,7 +507,7 @@ COMMENT ON COLUMN zk_session.state IS 'connected, connecting, or no worker';
 COMMENT ON COLUMN zk_session.worker_pid IS 'process ID of the zklock worker';
 COMMENT ON COLUMN zk_session.coordinator IS 'kind of coordinator: ZooKeeper or etcd';
 COMMENT ON COLUMN zk_session.coordinator_server IS 'address of the coordinator server that the worker is connected to';
-COMMENT ON COLUMN zk_session.coordinator_version IS 'version of that server; NULL if it reports none, as with ZooKeeper';
+COMMENT ON COLUMN zk_session.coordinator_version IS 'version of that server; NULL if it reports none';
 COMMENT ON COLUMN zk_session.session_id IS 'session ID in the coordinator';
 COMMENT ON COLUMN zk_session.session_timeout IS 'shortest timeout that the coordinator has granted to this session; can differ from zklock.session_timeout';
 COMMENT ON COLUMN zk_session.lease_left IS 'time until this server''s locks lapse if the coordinator stops responding';
