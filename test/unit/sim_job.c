@@ -576,7 +576,11 @@ sim_reset_ticks(World *w)
 	if (w->is.phase != PHASE_NONE || last_claimed(w) == NONE)
 		return false;
 	for (Tick *tick = w->ticks; tick < w->ticks + w->is.nticks; tick++)
+	{
+		/* The reset also opens the ticks of a target that the job has left. */
 		tick->over = tick->in_target;
+		tick->forgotten |= tick->in_target && w->is.mode != ZKL_JOB_TARGET;
+	}
 	memset(&w->tick_record, 0, sizeof(w->tick_record));
 	w->is.start_unknown = true;
 

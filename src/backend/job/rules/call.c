@@ -71,7 +71,11 @@ plan_within_stored(ZklCall *call, const ZklRecord *record)
 {
 	int64_t		own = make_plan(call, record, ZKL_CALENDAR_NONE) ? call->plan.tick : ZKL_CALENDAR_NONE;
 	bool		runs = make_plan(call, record, zkl_status_excluded(record));
+	int64_t		after = zkl_later(zkl_status_excluded(record), zkl_later(call->progress.last, call->progress.unfinished));
 
+	/* The call's calendar can lack stored ticks that it passes. */
+	if (runs && after != ZKL_CALENDAR_NONE && after < call->plan.tick)
+		call->plan.skipped = zkl_later(call->plan.skipped, zkl_calendar_count_between(&call->stored, after, call->plan.tick));
 	own = runs ? call->plan.tick : own;
 	if (own == ZKL_CALENDAR_NONE || zkl_calendar_has_tick(&call->stored, own))
 		return runs;
