@@ -16,6 +16,7 @@ use warnings;
 
 use Carp;
 use List::Util qw(first);
+use PostgreSQL::Test::Utils qw(slurp_file);
 use Time::HiRes qw(sleep time);
 use ZkJobs qw(start_ledger link_ledger);
 use ZkProcess qw(poll);
@@ -217,9 +218,12 @@ sub reload
 sub move_away { return $zk->proxy(undef, 'delay', 75); }
 
 # Reset all connections, and try a lock as soon as a server says that it is connected again. The outage ends then.
+# ZooKeeper's library sometimes drops the new connection, because it gets a reply to a request of the old one.
+# The outage then goes on, for T/4 if the next node is silent (operations.md).
 sub reset_connections
 {
 	sleep 1;
+	my %log_start = map { ($_->name => -s $_->logfile) } @servers;
 	my %connects = map { ($_->name => session_value($_, 'connects')) } @servers;
 	my $from = time;
 	$zk->proxy($_, 'cut') foreach @listed;
@@ -235,6 +239,7 @@ sub reset_connections
 			}
 			return !@waiting;
 		}) or croak 'a server does not reconnect';
+	end_outage([ grep { slurp_file($_->logfile, $log_start{ $_->name }) =~ /unexpected server response/ } @servers ], $from);
 	return;
 }
 
