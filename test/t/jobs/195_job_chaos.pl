@@ -111,6 +111,8 @@ foreach my $server ($servers[0], @servers)
 sub read_answer
 {
 	my ($client, $answer) = @_;
+	# After a completed tick, a call reports an error as a WARNING. The same codes are permitted.
+	$answer =~ s/WARNING:(?=  \w+: job "[^"]*" has completed tick [^,]*, but cannot continue)/ERROR:/g;
 	my @errors = $answer =~ /ERROR:  (\w{5})/g;
 	$count{"error $_"}++ foreach @errors;
 	$count{$1}++ if $answer =~ /^(done|busy|not due|paused)\|/m;

@@ -156,6 +156,7 @@ sub drive
 	{
 		my $answer = $client->{session}->wait(0) // return;
 		my @errors = $answer =~ /ERROR:  (\w{5})/g;
+		push @errors, $answer =~ /WARNING:  (\w{5}): job "[^"]*" has completed tick/g;
 		$count{"error $_"}++ foreach @errors;
 		my $forbidden = $modes{ $client->{job} } ? qr/^(?:XX|25(?!P02)|2D|0A)/ : qr/^(?:XX|42(?!501)|22|25|2D|0A)/;
 		push @violations, "$client->{job}: $answer" if $answer =~ /lacks the finished tick/ || grep { /$forbidden/ } @errors;
