@@ -137,7 +137,8 @@ foreach my $what (sort keys %ends)
 		next unless $i % ($times / 10) == 0;
 		poll_until(sub { $control->query(q{SELECT zk_lock_acquire('ends', timeout => '5 s') > 0, zk_lock_release('ends')}) eq 't|t' }) // die;
 		push @memory, memory($worker);
-		push @files, descriptors($worker);
+		# The query for ZooKeeper's version has a socket for a moment after each new connection.
+		push @files, (sort { $a <=> $b } map { select undef, undef, undef, 0.1; descriptors($worker) } 1 .. 8)[0];
 	}
 	diag "$what: @memory kB" if $ENV{SOAK_CYCLES};
 	cmp_ok($memory[-1] - $memory[1], '<=', 256, "the $what ended $times times: $memory[1] kB after a fifth of them, $memory[-1] kB at the end");
