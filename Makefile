@@ -69,8 +69,8 @@ libs_run = $(libpq) -pthread
 EXTENSION = zklock
 # The control file is the only place that holds the version.
 EXTVERSION := $(shell sed -n "s/^default_version *= *'\(.*\)'/\1/p" $(dir $(firstword $(MAKEFILE_LIST)))zklock.control)
-# The released install scripts stay, for scripts that say CREATE EXTENSION zklock VERSION '1.0'.
-DATA = sql/zklock--1.0.sql sql/zklock--1.1.sql sql/zklock--1.2.sql sql/zklock--1.3.sql sql/zklock--1.4.sql $(patsubst $(srcdir)/%,%,$(wildcard $(srcdir)/sql/zklock--*--*.sql))
+# PostgreSQL creates an older version from the script of 1.0 and the update scripts.
+DATA = sql/zklock--1.0.sql $(patsubst $(srcdir)/%,%,$(wildcard $(srcdir)/sql/zklock--*--*.sql))
 DATA_built = sql/zklock--$(EXTVERSION).sql
 PGFILEDESC = "zklock - distributed locks on ZooKeeper or etcd"
 # For targets that cannot load the library. With one hyphen, PostgreSQL does not take it for a version.

@@ -17,13 +17,21 @@ use File::Copy qw(copy);
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 
-# The released commits, oldest first, with their versions and install scripts.
+# The released commits, oldest first, with their versions.
 my @lines = map { [split] } split /\n/, slurp_file('test/released/commits');
 our @RELEASES = map { $_->[0] } @lines;
 my %version = map { ($_->[0] => $_->[1]) } @lines;
-my %script = map { ($_->[0] => $_->[2]) } @lines;
 
 sub version_of { my ($release) = @_; return $version{$release}; }
+
+# The release's own install script. After 1.0, only test/long/releases provides it; the result is otherwise undef.
+sub script_of
+{
+	my ($release) = @_;
+	my $sources = ($ENV{ZKLOCK_WORK} // '') . "/other/$release";
+	return { fef9331 => 'test/released/fef9331.sql', fc3ff86 => 'sql/zklock--1.0.sql' }->{$release}
+	  // (-d $sources ? "$sources/sql/zklock.sql" : undef);
+}
 
 # Run a bash script with arguments. Returns its output, and dies if it fails.
 sub shell
@@ -82,13 +90,17 @@ sub node
 	return $node;
 }
 
-# Create the catalog of a released commit, with whichever library is installed.
+# Create the catalog of a released commit, with whichever library is installed. Without the release's own
+# script, PostgreSQL runs the update scripts.
 sub create_extension
 {
 	my ($self, $node, $database, $release, $schema) = @_;
 	my $version = version_of($release);
-	copy($script{$release}, "$self->{extensions}/zklock--$version.sql") or croak "cannot install $release: $!";
+	my ($script, $installed) = (script_of($release), "$self->{extensions}/zklock--$version.sql");
+	copy($script, $installed) or croak "cannot install $release: $!" if $script;
 	$node->safe_psql($database, "CREATE EXTENSION zklock VERSION '$version' SCHEMA " . ($schema // 'public'));
+	unlink $installed;
+	copy('sql/zklock--1.0.sql', $self->{extensions}) or croak "cannot restore the script of 1.0: $!";
 	# The control files up to 1.2 named the library like this.
 	$node->safe_psql($database, q{UPDATE pg_proc SET probin = '$libdir/zklock' WHERE probin = 'zklock'}) if $version le '1.2';
 	return;

@@ -258,6 +258,20 @@ foreach my $release (@ZkRelease::RELEASES)
 		like(($node->psql($release, "$step; SELECT zk_fence_check('r', 7); SELECT zk_fence_check('r', 6)"))[2], qr/ERROR: .*\n.*newest token is 7/,
 			"$release without preloading: the mark holds after $step");
 	}
+
+	# PostgreSQL reaches a version through the update scripts. The result must be what its own script made.
+	my $version = ZkRelease::version_of($release);
+	next if $version eq '1.0' || !ZkRelease::script_of($release);
+	foreach my $database ("own_$release", "chain_$release")
+	{
+		sql($node, "CREATE DATABASE $database");
+		sql($node, 'CREATE SCHEMA "My %s Locks"', $database);
+		sql($node, "ALTER DEFAULT PRIVILEGES GRANT ALL ON $_ TO PUBLIC", $database) foreach qw(TABLES ROUTINES);
+	}
+	$installation->create_extension($node, "own_$release", $release, '"My %s Locks"');
+	sql($node, q{UPDATE pg_proc SET probin = 'zklock' WHERE probin = '$libdir/zklock'}, "own_$release");
+	sql($node, qq{CREATE EXTENSION zklock VERSION '$version' SCHEMA "My %s Locks"}, "chain_$release");
+	is_deeply(members_of("chain_$release"), members_of("own_$release"), "VERSION '$version' equals the script of $release");
 }
 $node->stop;
 done_testing();

@@ -6,6 +6,7 @@
 use strict;
 use warnings;
 
+use Digest::SHA qw(sha256_hex);
 use List::Util qw(uniq);
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -74,6 +75,10 @@ sub released
 	my ($list) = @_;
 	return grep { !/^#/ } split /\n/, slurp_file("test/released/$list");
 }
+
+my %checksum = map { reverse split } released('checksums');
+my @scripts = ('sql/zklock--1.0.sql', glob('test/released/*.sql'), map { "sql/zklock--$versions[$_ - 1]--$versions[$_].sql" } 1 .. $#versions);
+is(sha256_hex(slurp_file($_)), $checksum{$_}, "$_ is as it was released") foreach @scripts;
 
 foreach my $line (released('settings'))
 {
