@@ -171,7 +171,7 @@ foreach my $release (@ZkRelease::RELEASES)
 	$installation->install_current;
 	is($session{$release}->query(q{SELECT zk_fencing_token('mark') FROM zk_session}), $token, "$release: new files leave the locks alone");
 	like(($old->psql('postgres', 'ALTER EXTENSION zklock UPDATE'))[2],
-		ZkRelease::version_of($release) eq '1.4' ? qr/HINT:  Restart the server/ : qr/could not find function|HINT:  Restart the server/,
+		ZkRelease::version_of($release) ge '1.4' ? qr/HINT:  Restart the server/ : qr/could not find function|HINT:  Restart the server/,
 		"$release: an update before the restart is refused");
 	$session{$release}->quit;
 	$old->restart;
