@@ -15,6 +15,7 @@
 #include <sys/mman.h>
 
 #include "miscadmin.h"
+#include "port/pg_bitutils.h"
 #include "storage/ipc.h"
 #include "storage/latch.h"
 #include "storage/lwlock.h"
@@ -121,6 +122,7 @@ shmem_startup(void)
 		pg_atomic_init_u64(&zkl_shared->mark, 0);
 		pg_atomic_init_u64(&zkl_shared->mark_sent, 0);
 		pg_atomic_init_u32(&zkl_shared->mark_wanted, 0);
+		pg_atomic_init_u64(&zkl_shared->mark_waiters, 0);
 		pg_atomic_init_u64(&zkl_shared->no_grants_until, 0);
 		for (int i = 0; i < ZKL_TROUBLES; i++)
 			pg_atomic_init_u32(&zkl_shared->trouble[i].version, 0);
@@ -191,6 +193,24 @@ zkl_wake_worker(void)
 
 	if (procno != PG_UINT32_MAX)
 		SetLatch(&GetPGProcByNumber(procno)->procLatch);
+}
+
+void
+zkl_await_mark(void)
+{
+	pg_atomic_fetch_or_u64(&zkl_shared->mark_waiters, UINT64CONST(1) << (MyProcNumber % 64));
+}
+
+/*
+ * This also wakes the backends that share a waiter's bit, which is harmless. A condition variable has
+ * a spinlock, with which a stopped backend could stop the worker.
+ */
+void
+zkl_wake_mark_waiters(void)
+{
+	for (uint64 bits = pg_atomic_exchange_u64(&zkl_shared->mark_waiters, 0); bits != 0; bits &= bits - 1)
+		for (int procno = pg_rightmost_one_pos64(bits); procno < MaxBackends; procno += 64)
+			SetLatch(&GetPGProcByNumber(procno)->procLatch);
 }
 
 static inline void

@@ -141,6 +141,9 @@ typedef struct ZklShared
 	pg_atomic_uint64 mark_sent;
 	pg_atomic_uint32 mark_wanted;
 
+	/* Backends set bit (process number % 64), and the worker clears all. */
+	pg_atomic_uint64 mark_waiters;
+
 	/* A ZklTime; see ZKL_EVENT_WRITES_LOST. Written by the worker only. */
 	pg_atomic_uint64 no_grants_until;
 
@@ -189,6 +192,13 @@ extern void zkl_ring_doorbells(const int *entrynos, int n);
 extern void zkl_wake_worker(void);
 extern pg_atomic_uint64 *zkl_doorbell_words(void);
 extern int	zkl_doorbell_count(void);
+
+/*
+ * A backend calls the first before it reads "mark" and sleeps. The worker calls the second after it has
+ * written "mark", which sets that backend's latch once. Both are full barriers.
+ */
+extern void zkl_await_mark(void);
+extern void zkl_wake_mark_waiters(void);
 
 /*
  * A text as it is now; false when it is empty, or always being written. And for the

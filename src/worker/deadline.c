@@ -183,6 +183,7 @@ marked(const ZklEvent *event)
 	pg_write_barrier();
 	if (event->sent > (ZklTime) pg_atomic_read_u64(&zkl_shared->mark_sent))
 		pg_atomic_write_u64(&zkl_shared->mark_sent, event->sent);
+	zkl_wake_mark_waiters();
 }
 
 /* ------------------------------------------------------------------------

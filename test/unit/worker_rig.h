@@ -147,6 +147,11 @@ zkl_trouble_write(ZklTrouble cause, const char *text)
 }
 
 void
+zkl_wake_mark_waiters(void)
+{
+}
+
+void
 zkl_trouble_clear(uint32 causes)
 {
 }

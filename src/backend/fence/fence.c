@@ -59,20 +59,16 @@
 
 #include "backend/args.h"
 #include "backend/fence/fence.h"
+#include "backend/fence/issued.h"
 #include "backend/fence/mark.h"
 #include "backend/fence/snapshot.h"
 #include "backend/guard/guard.h"
-#include "backend/latch.h"
 #include "backend/messages.h"
 #include "backend/preconditions.h"
 #include "common/compat.h"
 #include "common/errors.h"
 #include "common/settings.h"
 #include "shared/shmem.h"
-
-/* How long the ensemble may take to say how far it has counted. */
-#define ASK_PATIENCE_MS		2000
-#define ASK_POLL_MS			10
 
 /*
  * What is so for a resource in this transaction, from some level of
@@ -391,54 +387,12 @@ refuse_number(int64 token)
 				 errdetail("Fencing tokens are positive.")));
 }
 
-/* Sleep a moment while the worker asks the coordinator. */
-static void
-sleep_while_asked(void)
-{
-	static uint32 wait_event = 0;
-
-	zkl_sleep(ASK_POLL_MS, &wait_event, "ZklockFence");
-}
-
-/*
- * Where a worker belongs to the server: has the ensemble issued this token? It
- * has not if it is above the number of a write that was sent after we were given
- * the token. A worker that is away for a moment is waited for, or that would be
- * the moment to slip a number in.
- */
+/* Where a worker belongs to the server, refuse a token that the coordinator has not issued. */
 static void
 refuse_future(const char *resource, int64 token)
 {
-	ZklTime		presented = zkl_now();
-	int64		mark;
-	const char *trouble;
+	int64		mark = zkl_shared != NULL ? zkl_issued_up_to(resource, token) : token;
 
-	if (zkl_shared == NULL || token <= (int64) pg_atomic_read_u64(&zkl_shared->mark))
-		return;
-	zkl_require_valid_config();
-	while ((ZklTime) pg_atomic_read_u64(&zkl_shared->mark_sent) < presented)
-	{
-		if (zkl_now() - presented > ZKL_MS(ASK_PATIENCE_MS))
-		{
-			trouble = zkl_trouble_text();
-			ereport(ERROR,
-					(errcode(ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
-					 errmsg("could not verify fencing token " INT64_FORMAT " for \"%s\"",
-							token, resource),
-					 pg_atomic_read_u32(&zkl_shared->worker_pid) == 0 ?
-					 errdetail("The zklock worker is not running.") :
-					 trouble != NULL ? errdetail("%s", zkl_text_for_message(trouble)) :
-					 errdetail("%s did not answer within %d ms.", zkl_coordinator_name(), ASK_PATIENCE_MS),
-					 errhint("The token is higher than any that this server has seen, so %s must confirm it. Check zk_session, and retry.",
-							 zkl_coordinator_name())));
-		}
-		pg_atomic_write_u32(&zkl_shared->mark_wanted, 1);
-		zkl_wake_worker();
-		sleep_while_asked();
-	}
-	/* published after the counter that it belongs to */
-	pg_read_barrier();
-	mark = (int64) pg_atomic_read_u64(&zkl_shared->mark);
 	if (token > mark)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
@@ -449,12 +403,11 @@ refuse_future(const char *resource, int64 token)
 }
 
 /*
- * Let this transaction pass for (resource, token), or raise an error. "issued":
- * the token is that of a lock that this backend holds; "call": it is presented by
- * zk_fence_check, not by a write.
+ * Let this transaction pass for (resource, token), or raise an error. "call": the token
+ * is presented by zk_fence_check, not by a write.
  */
 static void
-pass(Oid function, const char *resource, int64 token, bool issued, bool call)
+pass(Oid function, const char *resource, int64 token, bool call)
 {
 	Pass	   *known = find_pass(resource);
 	char		name[ZKL_NAME_MAX + 1];
@@ -470,8 +423,7 @@ pass(Oid function, const char *resource, int64 token, bool issued, bool call)
 	PreventCommandIfParallelMode("zk_fence_check()");
 	zkl_check_resource(resource, name);
 	refuse_number(token);
-	if (!issued)
-		refuse_future(resource, token);
+	refuse_future(resource, token);
 
 	mark = zkl_mark_advance(function, resource, token,
 							known != NULL ? known->before : InvalidTransactionId, call);
@@ -695,7 +647,7 @@ pass_without_column(Oid function, TriggerData *call, GuardCall *guard)
 	token = token_of_lock(guard->resource);
 	if (token != 0)
 	{
-		pass(function, guard->resource, token, true, false);
+		pass(function, guard->resource, token, false);
 		return;
 	}
 	known = find_pass(guard->resource);
@@ -706,7 +658,7 @@ pass_without_column(Oid function, TriggerData *call, GuardCall *guard)
 				 errdetail("Table \"%s\" is guarded, but this backend does not hold the lock, and no token was presented in this transaction.",
 						   RelationGetRelationName(call->tg_relation)),
 				 errhint_guard(PRESENT_HINT)));
-	pass(function, guard->resource, known->presented, false, false);
+	pass(function, guard->resource, known->presented, false);
 }
 
 /* zk_fence_guard(resource [, column [, 'checked']]) returns trigger */
@@ -739,7 +691,7 @@ zkl_fence_guard(PG_FUNCTION_ARGS)
 				require_own_token(call, guard, token);
 			else if (guard->checked)
 				require_presentation(call, guard, token);
-			pass(fcinfo->flinfo->fn_oid, guard->resource, token, false, false);
+			pass(fcinfo->flinfo->fn_oid, guard->resource, token, false);
 			guard->token = token;
 			guard->own = kept;
 			guard->epoch = fence.epoch;
@@ -806,7 +758,7 @@ zkl_fence_present(Oid function, const char *resource, int64 token)
 				 errdetail("This backend holds the lock in mode \"%s\", in which others may hold it at the same time.",
 						   zkl_mode_name(hold->mode))));
 
-	pass(function, resource, token, false, true);
+	pass(function, resource, token, true);
 	known = pass_at_this_level(resource);
 	if (known->presented != token)
 	{
