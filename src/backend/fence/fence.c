@@ -82,6 +82,9 @@ typedef struct Pass
 	int64		presented;		/* by zk_fence_check, for the guards; 0 = none */
 	TransactionId lower;		/* the last one that passed with a lower token */
 	TransactionId before;		/* who had passed last when we did first */
+	uint64		replaced;		/* fingerprint of the mark that the first
+								 * token raised, or 0 */
+	ItemPointerData written;	/* see ZklMark */
 	int			level;
 	int			outer;			/* index of the resource's previous pass, or
 								 * -1 */
@@ -222,6 +225,8 @@ merge_passes(int level)
 			parent->presented = pass->presented;
 			parent->lower = pass->lower;
 			parent->before = pass->before;
+			parent->replaced = pass->replaced;
+			parent->written = pass->written;
 			set_last_pass(parent);
 		}
 		else
@@ -410,12 +415,13 @@ static void
 pass(Oid function, const char *resource, int64 token, bool call)
 {
 	Pass	   *known = find_pass(resource);
+	bool		first = known == NULL || known->passed == 0;
 	char		name[ZKL_NAME_MAX + 1];
 	ZklMark		mark;
 
 	if (known != NULL && token > 0 && known->passed == token)
 	{
-		zkl_refuse_old_snapshot(function, resource, token, known->lower, call);
+		zkl_refuse_old_snapshot(function, resource, token, known->lower, known->replaced, call);
 		return;
 	}
 
@@ -426,11 +432,14 @@ pass(Oid function, const char *resource, int64 token, bool call)
 	refuse_future(resource, token);
 
 	mark = zkl_mark_advance(function, resource, token,
-							known != NULL ? known->before : InvalidTransactionId, call);
-	if (token < mark.token)
+							known != NULL ? known->before : InvalidTransactionId,
+							first ? NULL : &known->written, call);
+	if (token < mark.token || mark.is_outdated)
 		ereport(ERROR,
 				(errcode(ZKL_ERRCODE_STALE_FENCING_TOKEN),
 				 errmsg("fencing token " INT64_FORMAT " for \"%s\" is stale", token, resource),
+				 mark.is_outdated ?
+				 errdetail("A higher token was presented by a transaction that has to be repeated.") :
 				 errdetail("The newest token is " INT64_FORMAT ", presented by %s.",
 						   mark.token, zkl_mark_describe_presenter(&mark)),
 				 errhint_guard("Roll back, and acquire the lock again before you repeat the work. If a new token is stale too, the coordinator may have been restored or rebuilt: stop all writers, and call zk_fence_reset.")));
@@ -438,6 +447,9 @@ pass(Oid function, const char *resource, int64 token, bool call)
 	known->passed = token;
 	known->lower = mark.lower;
 	known->before = mark.last;
+	known->written = mark.written;
+	if (first)
+		known->replaced = token > mark.token ? mark.fingerprint : 0;
 	fence.epoch++;
 }
 

@@ -36,6 +36,7 @@
 #include "utils/xid8.h"
 
 #include "backend/fence/mark.h"
+#include "backend/fence/outdated.h"
 #include "backend/fence/snapshot.h"
 #include "backend/fence/triggers.h"
 #include "common/compat.h"
@@ -99,6 +100,7 @@ typedef struct Table
 	Relation	index;			/* its primary key */
 	AttrNumber	columns[COLUMNS];	/* 0 = missing */
 	TupleTableSlot *slot;		/* the row that was read last */
+	ItemPointerData written;	/* where the row was last written, if known */
 } Table;
 
 /* Returns the session user's name as valid text of this database, or NULL if the role was dropped. */
@@ -241,6 +243,7 @@ open_table(Oid function, Table *table, LOCKMODE mode, bool needs_tick)
 		table->index->rd_indcollation[0] != C_COLLATION_OID)
 		raise_changed_table("Its primary key is not the column \"resource\" with the collation \"C\".");
 	table->slot = table_slot_create(table->relation, NULL);
+	ItemPointerSetInvalid(&table->written);
 }
 
 static void
@@ -345,6 +348,29 @@ remove_reset_suffix(char *presented_by)
 	return true;
 }
 
+/* Identifies a mark within the server until its next token or reset. The result is never 0. */
+static uint64
+fingerprint(const char *resource, int64 token, TimestampTz advanced_at)
+{
+	int64		parts[] = {MyDatabaseId, token, advanced_at};
+
+	return hash_bytes_extended((const unsigned char *) resource, strlen(resource),
+							   hash_bytes_extended((const unsigned char *) parts, sizeof(parts), 0)) | 1;
+}
+
+/*
+ * The index leads through every version that this transaction has written, so the last one is tried
+ * first. The owner may have changed, emptied or rewritten the table since.
+ */
+static bool
+fetch_written(Table *table, const char *resource, Snapshot snapshot)
+{
+	return ItemPointerIsValid(&table->written) &&
+		ItemPointerGetBlockNumber(&table->written) < RelationGetNumberOfBlocks(table->relation) &&
+		table_tuple_fetch_row_version(table->relation, &table->written, snapshot, table->slot) &&
+		strcmp(text_column(table->slot, table->columns[COLUMN_RESOURCE]), resource) == 0;
+}
+
 /* Find the row in the newest committed state; false when there is none. */
 static bool
 read_mark(Table *table, const char *resource, ZklMark *mark)
@@ -360,12 +386,14 @@ read_mark(Table *table, const char *resource, ZklMark *mark)
 	ScanKeyEntryInitialize(&key, 0, 1, BTEqualStrategyNumber, TEXTOID, C_COLLATION_OID, F_TEXTEQ,
 						   CStringGetTextDatum(resource));
 	index_rescan(scan, &key, 1, NULL, 0);
-	found = index_getnext_slot(scan, ForwardScanDirection, slot);
+	found = fetch_written(table, resource, snapshot) || index_getnext_slot(scan, ForwardScanDirection, slot);
 	memset(mark, 0, sizeof(*mark));
 	if (found)
 	{
 		value = slot_getattr(slot, table->columns[COLUMN_TOKEN], &isnull);
 		mark->token = isnull ? 0 : DatumGetInt64(value);
+		value = slot_getattr(slot, table->columns[COLUMN_ADVANCED_AT], &isnull);
+		mark->fingerprint = fingerprint(resource, mark->token, isnull ? 0 : DatumGetTimestampTz(value));
 		mark->presented_by = text_column(slot, table->columns[COLUMN_PRESENTED_BY]);
 		if (mark->presented_by == NULL)
 			mark->presented_by = pstrdup("an unknown user");
@@ -529,6 +557,7 @@ write_row(Table *table, bool exists, const Change *change)
 	else
 		ExecSimpleRelationInsert(target, estate, row);
 	ExecCloseIndices(target);
+	table->written = row->tts_tid;
 	/* the next one who looks, maybe of the same command, must see it */
 	CommandCounterIncrement();
 	zkl_fence_triggers_fire(target, estate);
@@ -557,7 +586,8 @@ lock_resource(const char *resource)
  * for this token; when the token is below it nothing was done.
  */
 ZklMark
-zkl_mark_advance(Oid function, const char *resource, int64 token, TransactionId before, bool call)
+zkl_mark_advance(Oid function, const char *resource, int64 token, TransactionId before,
+				 const ItemPointerData * written, bool call)
 {
 	ZklMark		mark;
 	Table		table;
@@ -566,6 +596,8 @@ zkl_mark_advance(Oid function, const char *resource, int64 token, TransactionId 
 
 	lock_resource(resource);
 	open_table(function, &table, RowExclusiveLock, false);
+	if (written != NULL)
+		table.written = *written;
 	for (;;)
 	{
 		bool		own;
@@ -578,7 +610,8 @@ zkl_mark_advance(Oid function, const char *resource, int64 token, TransactionId 
 			write_row(&table, false, &change);
 			break;
 		}
-		if (token < mark.token)
+		mark.is_outdated = token == mark.token && zkl_outdated_contains(mark.fingerprint);
+		if (token < mark.token || mark.is_outdated)
 			break;
 
 		/*
@@ -595,7 +628,8 @@ zkl_mark_advance(Oid function, const char *resource, int64 token, TransactionId 
 			mark.lower = mark.last;
 
 		/* before we leave our own trace: what fails must fail again */
-		zkl_refuse_old_snapshot(function, resource, token, mark.lower, call);
+		zkl_refuse_old_snapshot(function, resource, token, mark.lower,
+								written == NULL && token > mark.token ? mark.fingerprint : 0, call);
 		if (!lock_row(&table))
 			continue;
 		if (token > mark.token)
@@ -607,6 +641,7 @@ zkl_mark_advance(Oid function, const char *resource, int64 token, TransactionId 
 		}
 		break;
 	}
+	mark.written = table.written;
 	close_table(&table);
 	return mark;
 }

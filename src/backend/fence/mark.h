@@ -11,6 +11,7 @@
 #define ZKL_MARK_H
 
 #include "datatype/timestamp.h"
+#include "storage/itemptr.h"
 
 /* A row of it. */
 typedef struct ZklMark
@@ -21,6 +22,10 @@ typedef struct ZklMark
 	char	   *client;			/* or NULL */
 	TransactionId last;			/* who passed last, whatever became of him */
 	TransactionId lower;		/* who passed last with a lower token */
+	uint64		fingerprint;	/* changes with each new mark and reset; 0 if
+								 * there is no row */
+	bool		is_outdated;	/* its own token was refused; see outdated.c */
+	ItemPointerData written;	/* where zkl_mark_advance() has put the row */
 	bool		has_tick;
 	TimestampTz tick;			/* the latest that was done */
 	bool		tick_was_reset; /* there is none, because a reset cleared it */
@@ -31,10 +36,11 @@ typedef struct ZklMark
  * mark, and lock the row or raise it. Returns the mark as it was, with "lower" as it is
  * for this token; when the token is below it nothing was done. "function": the one that
  * was called, whose extension's table it is; "before": the transaction that had passed
- * last when we did first; "call": see zkl_refuse_old_snapshot().
+ * last when we did first; "written": from this transaction's last pass, or NULL if this
+ * is its first; "call": see zkl_refuse_old_snapshot().
  */
 extern ZklMark zkl_mark_advance(Oid function, const char *resource, int64 token,
-								TransactionId before, bool call);
+								TransactionId before, const ItemPointerData * written, bool call);
 
 /* Set the mark, whatever it is. All that was presented before counts as lower. */
 extern void zkl_mark_reset(Oid function, const char *resource, int64 token);

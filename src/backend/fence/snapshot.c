@@ -43,6 +43,7 @@
 #include "utils/relcache.h"
 #include "utils/snapmgr.h"
 
+#include "backend/fence/outdated.h"
 #include "backend/fence/snapshot.h"
 #include "backend/guard/guard.h"
 #include "common/compat.h"
@@ -289,7 +290,8 @@ is_read_around(TransactionId lower, const char *resource, Oid function)
  * zk_fence_check.
  */
 void
-zkl_refuse_old_snapshot(Oid function, const char *resource, int64 token, TransactionId lower, bool call)
+zkl_refuse_old_snapshot(Oid function, const char *resource, int64 token, TransactionId lower,
+						uint64 replaced, bool call)
 {
 	Snapshot	snapshot;
 
@@ -310,6 +312,8 @@ zkl_refuse_old_snapshot(Oid function, const char *resource, int64 token, Transac
 	/* what a subscription brings was computed elsewhere */
 	if (IsLogicalWorker())
 		return;
+	if (replaced != 0)
+		zkl_outdated_add(replaced);
 	ereport(ERROR,
 			(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 			 errmsg("could not serialize access to \"%s\" under fencing token " INT64_FORMAT,
@@ -317,5 +321,5 @@ zkl_refuse_old_snapshot(Oid function, const char *resource, int64 token, Transac
 			 errdetail("A transaction that had presented a lower token ended after the current snapshot was taken, so its writes are not visible."),
 			 errhint(IsolationUsesXactSnapshot() ?
 					 "Repeat the transaction. If the error recurs, first commit SELECT zk_fence_check(...) in a separate READ COMMITTED transaction." :
-					 "Repeat the transaction, and run SELECT zk_fence_check(...) as a separate statement before the write.")));
+					 "Repeat the transaction, and run SELECT zk_fence_check(...) as a separate statement before the write. If the error recurs, first commit that statement in a separate transaction.")));
 }

@@ -28,9 +28,10 @@ extern bool zkl_is_after_transaction_snapshot(TransactionId xid);
 
 /*
  * Refuse a snapshot that is older than the end of "lower", with 40001. "function": the one
- * that was called; "call": it is not a write, but zk_fence_check.
+ * that was called; "call": it is not a write, but zk_fence_check. A refusal makes the mark with the
+ * fingerprint "replaced" outdated, unless that is 0; see outdated.c.
  */
 extern void zkl_refuse_old_snapshot(Oid function, const char *resource, int64 token,
-									TransactionId lower, bool call);
+									TransactionId lower, uint64 replaced, bool call);
 
 #endif							/* ZKL_SNAPSHOT_H */
