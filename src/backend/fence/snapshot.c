@@ -31,18 +31,16 @@
 #include "access/xact.h"
 #include "catalog/dependency.h"
 #include "catalog/pg_proc.h"
-#include "catalog/pg_type.h"
 #include "commands/trigger.h"
 #include "nodes/parsenodes.h"
-#include "parser/parse_coerce.h"
 #include "replication/logicalworker.h"
 #include "storage/procarray.h"
 #include "tcop/pquery.h"
-#include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/relcache.h"
 #include "utils/snapmgr.h"
 
+#include "backend/expression.h"
 #include "backend/fence/outdated.h"
 #include "backend/fence/snapshot.h"
 #include "backend/guard/guard.h"
@@ -99,69 +97,7 @@ zkl_is_part_of_running(TransactionId xid)
 }
 
 /*
- * A function of the extension, or a built-in one that reads no table: an immutable one does
- * not, nor does a stable one that gives a time, as now() and date_trunc() do for a tick.
- */
-static bool
-reads_nothing(Oid function, Oid result, Oid extension)
-{
-	char		volatility;
-	TYPCATEGORY category;
-
-	if (getExtensionOfObject(ProcedureRelationId, function) == extension)
-		return true;
-	if (function >= FirstNormalObjectId)
-		return false;
-	volatility = func_volatile(function);
-	category = TypeCategory(result);
-	return volatility == PROVOLATILE_IMMUTABLE ||
-		(volatility == PROVOLATILE_STABLE &&
-		 (category == TYPCATEGORY_DATETIME || category == TYPCATEGORY_TIMESPAN));
-}
-
-/*
- * Constants, parameters, and calls of functions that read no table, with nothing else.
- */
-static bool
-is_only_calls(Node *node, Oid extension)
-{
-	List	   *args;
-	ListCell   *arg;
-
-	if (node == NULL || IsA(node, Const) || IsA(node, Param) || IsA(node, SQLValueFunction) ||
-		IsA(node, Var))
-		return true;			/* a Var is one of such a function's result */
-	if (IsA(node, RelabelType))
-		return is_only_calls((Node *) ((RelabelType *) node)->arg, extension);
-	if (IsA(node, FuncExpr))
-	{
-		FuncExpr   *call = (FuncExpr *) node;
-
-		if (call->funcretset || !reads_nothing(call->funcid, call->funcresulttype, extension))
-			return false;
-		args = call->args;
-	}
-	else if (IsA(node, OpExpr))
-	{
-		OpExpr	   *operation = (OpExpr *) node;
-
-		if (operation->opretset ||
-			!reads_nothing(operation->opfuncid, operation->opresulttype, extension))
-			return false;
-		args = operation->args;
-	}
-	else
-		return false;
-	foreach(arg, args)
-	{
-		if (!is_only_calls(lfirst(arg), extension))
-			return false;
-	}
-	return true;
-}
-
-/*
- * Does the statement that runs consist of such calls alone? Then it reads and writes
+ * Does the statement that runs only call zklock, and read no table? Then it reads and writes
  * nothing by its own snapshot, and those that follow have newer ones. One that runs inside
  * another is not alone, since that may have read already; a procedure and DO are none of
  * these, and an expression of PL/pgSQL's is no statement. Where the library was not preloaded
@@ -184,6 +120,9 @@ statement_is_alone(Oid function)
 		return ActivePortal == NULL;	/* by the fast path, or in a
 										 * background worker */
 	plan = statement->planTree;
+	if (plan != NULL && IsA(plan, Limit) && zkl_reads_no_table(((Limit *) plan)->limitCount, InvalidOid) &&
+		zkl_reads_no_table(((Limit *) plan)->limitOffset, InvalidOid))
+		plan = plan->lefttree;
 	if (statement->commandType != CMD_SELECT || statement->hasModifyingCTE ||
 		statement->subplans != NIL || plan->lefttree != NULL || plan->qual != NIL)
 		return false;
@@ -191,18 +130,13 @@ statement_is_alone(Oid function)
 	{
 		foreach(cell, ((FunctionScan *) plan)->functions)
 		{
-			if (!is_only_calls(lfirst_node(RangeTblFunction, cell)->funcexpr, extension))
+			if (!zkl_reads_no_table(lfirst_node(RangeTblFunction, cell)->funcexpr, extension))
 				return false;
 		}
 	}
 	else if (!IsA(plan, Result) || ((Result *) plan)->resconstantqual != NULL)
 		return false;
-	foreach(cell, plan->targetlist)
-	{
-		if (!is_only_calls((Node *) lfirst_node(TargetEntry, cell)->expr, extension))
-			return false;
-	}
-	return true;
+	return zkl_reads_no_table((Node *) plan->targetlist, extension);
 }
 
 static bool

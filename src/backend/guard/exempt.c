@@ -6,9 +6,9 @@
  * Such a statement passes while a loss is not acknowledged, because it is how a client
  * acknowledges the loss. The check reads the plan, in these terms:
  *
- *	argument	constants, parameters, and immutable expressions of them, which the planner might
- *				have evaluated as well. A statement inside such a function is checked like any
- *				other.
+ *	argument	an expression that reads no table; see backend/expression.c. An immutable one
+ *				passes too, because the planner might have evaluated it as well. A statement
+ *				inside such a function is checked like any other.
  *	call		one of ZKL_LOCK_FUNCTIONS with such arguments.
  *	result		a call, the column of a call in FROM, or a built-in immutable operation whose
  *				operands are all results: IS NOT NULL, NOT, a cast, cardinality().
@@ -30,6 +30,7 @@
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 
+#include "backend/expression.h"
 #include "backend/functions.h"
 #include "backend/guard/exempt.h"
 #include "common/compat.h"
@@ -55,7 +56,7 @@ zkl_is_lock_function(Oid function)
 static bool
 is_argument(Node *node)
 {
-	return !contain_mutable_functions(node) && !contain_var_clause(node);
+	return (zkl_reads_no_table(node, InvalidOid) || !contain_mutable_functions(node)) && !contain_var_clause(node);
 }
 
 static bool

@@ -33,6 +33,7 @@ CREATE SCHEMA other;
 CREATE FUNCTION other.zk_lock_release(text) RETURNS boolean LANGUAGE plpgsql AS $$ BEGIN RETURN public.zk_lock_release($1); END $$;
 CREATE FUNCTION other.zk_lock_release_all() RETURNS int LANGUAGE sql AS 'SELECT public.zk_lock_release_all()';
 CREATE FUNCTION other.zk_lock_is_held(text) RETURNS int LANGUAGE internal AS 'textlen';
+CREATE FUNCTION other.format(text) RETURNS text STABLE LANGUAGE plpgsql AS $$ BEGIN RETURN $1; END $$;
 CREATE FUNCTION acquire() RETURNS bigint LANGUAGE plpgsql AS $$ BEGIN RETURN zk_xact_lock_acquire('inner'); END $$;
 END
 my $session = ZkTest::Session->new($node);
@@ -54,6 +55,11 @@ foreach my $case (
 	[ q{SELECT * FROM public.zk_lock_release("name" := 'job'::varchar, mode => 'exclusive')}, 'f' ],
 	[ q{SELECT * FROM zk_lock_release(lower('J') || 'ob')}, 'f' ],
 	[ q{SELECT * FROM zk_lock_release(backwards('boj'))}, 'f' ],
+	(map { [ "SELECT zk_lock_release($_)", 'f' ] } q{format('%s', 'job'::answer)}, q{concat_ws('o', 'j', 'b')}, q{'job' || left(current_database(), 0)},
+		q{encode(convert_to('job', 'UTF8'), 'escape')}, q{to_char(now(), '"job"')}, q{coalesce(current_setting('my.name', true), 'job')},
+		q{CASE WHEN current_user IN ('a', 'b') THEN current_date::text ELSE array_to_string(ARRAY['j', 'ob'], '') END}),
+	[ q{SELECT * FROM zk_locks_acquire(ARRAY[concat('job'), 'more/' || current_date])}, qr/^\{\d+,\d+\}$/ ],
+	[ q{CALL zk_lock_wait(left('job' || 42, 3))}, $token ],
 	[ q{SELECT * FROM zk_lock_release_all()}, 1 ],
 	[ q{SELECT FROM zk_lock_release_all()}, '' ],
 	[ q{SELECT * FROM zk_lock_acquire('job', timeout => '1 min')}, $token ],
@@ -102,7 +108,10 @@ like($session->query($_), $lost, "refused: $_") foreach (
 	# arguments, and casts in them, that are not immutable or run procedural code
 	q{SELECT zk_lock_release(fixed_name())},
 	(map { ("SELECT * FROM zk_lock_release($_)", "SELECT zk_lock_release($_) IS NOT NULL") }
-		  'random()::text', 'volatile_name()', 'stable_name()', 'fixed_name()', q{format('%s', 'job')}, q{'job'::answer::text}),
+		  'random()::text', 'volatile_name()', 'stable_name()', 'fixed_name()', q{'job'::answer::text}, q{format('%s', stable_name())},
+		  q{'' || 'job'::answer}, q{to_json('job'::answer) #>> '{}'}, q{concat('job', table_to_xml('t', true, true, ''))},
+		  q{concat('job', (current_database() = '')::checked)}, q{other.format('job')}),
+	q{CALL zk_lock_wait('' || 'job'::answer)},
 	q{SELECT zk_lock_release(r::text) FROM zk_lock_is_held('job') r},
 	q{SELECT * FROM zk_lock_release('job') LIMIT length(volatile_name())},
 

@@ -1,0 +1,136 @@
+/*-------------------------------------------------------------------------
+ *
+ * expression.c
+ *	  Recognize expressions that read no table.
+ *
+ * Programs build the names of locks with expressions. guard/exempt.c accepts such an expression after
+ * the loss of a lock, and fence/snapshot.c accepts it under an old snapshot.
+ *
+ * It consists of constants, parameters, and PostgreSQL's own operators, casts and functions. Volatility
+ * alone does not decide: format() is stable, but so are table_to_xml(), which reads a table, and
+ * to_json(), which calls a user's cast. Whatever this file does not list is refused.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/transam.h"
+#include "catalog/dependency.h"
+#include "catalog/pg_proc.h"
+#include "catalog/pg_type.h"
+#include "parser/parse_coerce.h"
+#include "utils/lsyscache.h"
+
+#include "backend/expression.h"
+#include "common/compat.h"
+
+/* These stable functions depend only on the session and the catalog. */
+static const char *const session_functions[] = {
+	"array_to_string", "concat", "concat_ws", "convert", "convert_from", "convert_to", "current_database",
+	"current_schema", "current_schemas", "current_setting", "current_user", "date_part", "extract", "format",
+	"inet_client_addr", "inet_server_addr", "inet_server_port", "length", "pg_backend_pid", "regclass",
+	"session_user", "to_char", "to_number", "to_regclass", NULL
+};
+
+/* These also cast their arguments. The cast of a user's type can be a user's function. */
+static const char *const casting_functions[] = {
+	"anytextcat", "json_build_array", "json_build_object", "jsonb_build_array", "jsonb_build_object",
+	"quote_literal", "quote_nullable", "textanycat", "to_json", "to_jsonb", NULL
+};
+
+static bool
+is_listed(const char *name, const char *const *list)
+{
+	while (*list != NULL && strcmp(name, *list) != 0)
+		list++;
+	return *list != NULL;
+}
+
+/* A record can contain a user's type. */
+static bool
+is_builtin_type(Oid type)
+{
+	return type < FirstNormalObjectId && type != RECORDOID && type != RECORDARRAYOID;
+}
+
+static bool
+is_accepted_call(Oid function, const List *arguments, Oid extension)
+{
+	TYPCATEGORY result;
+	const char *name;
+
+	if (function >= FirstNormalObjectId)
+		return OidIsValid(extension) && getExtensionOfObject(ProcedureRelationId, function) == extension;
+	if (func_volatile(function) != PROVOLATILE_STABLE)
+		return func_volatile(function) == PROVOLATILE_IMMUTABLE;
+
+	/* A tick is computed with functions such as now() and date_trunc(). */
+	result = TypeCategory(get_func_rettype(function));
+	name = get_func_name(function);
+	if (result == TYPCATEGORY_DATETIME || result == TYPCATEGORY_TIMESPAN || is_listed(name, session_functions))
+		return true;
+	for (int i = 0; i < list_length(arguments); i++)
+		if (!is_builtin_type(exprType(list_nth(arguments, i))))
+			return false;
+	return is_listed(name, casting_functions);
+}
+
+/* Checks one node, without its operands. */
+static bool
+is_accepted_node(Node *node, Oid extension)
+{
+	switch (nodeTag(node))
+	{
+		case T_FuncExpr:
+			return !((FuncExpr *) node)->funcretset &&
+				is_accepted_call(((FuncExpr *) node)->funcid, ((FuncExpr *) node)->args, extension);
+		case T_OpExpr:
+		case T_DistinctExpr:
+		case T_NullIfExpr:
+			return !((OpExpr *) node)->opretset &&
+				is_accepted_call(get_opcode(((OpExpr *) node)->opno), ((OpExpr *) node)->args, extension);
+		case T_ScalarArrayOpExpr:
+			return is_accepted_call(get_opcode(((ScalarArrayOpExpr *) node)->opno), NIL, extension);
+		case T_CoerceViaIO:
+		case T_MinMaxExpr:
+			/* The input or comparison of another type can run a user's code. */
+			return is_builtin_type(exprType(node));
+		case T_ArrayCoerceExpr:
+		case T_ArrayExpr:
+		case T_BoolExpr:
+		case T_BooleanTest:
+		case T_CaseExpr:
+		case T_CaseTestExpr:
+		case T_CoalesceExpr:
+		case T_CollateExpr:
+		case T_Const:
+		case T_FieldSelect:
+		case T_List:
+		case T_NullTest:
+		case T_Param:
+		case T_RelabelType:
+		case T_RowExpr:
+		case T_SQLValueFunction:
+		case T_SubscriptingRef:
+		case T_TargetEntry:
+		case T_Var:
+			return true;
+		default:
+			return false;
+	}
+}
+
+static bool
+has_refused_node(Node *node, void *extension)
+{
+	return node != NULL &&
+		(!is_accepted_node(node, *(Oid *) extension) || expression_tree_walker(node, has_refused_node, extension));
+}
+
+bool
+zkl_reads_no_table(Node *expression, Oid extension)
+{
+	return !has_refused_node(expression, &extension);
+}
