@@ -55,6 +55,7 @@
 #include "common/hashfn.h"
 #include "tcop/pquery.h"
 #include "utils/builtins.h"
+#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 
 #include "backend/args.h"
@@ -65,6 +66,7 @@
 #include "backend/guard/guard.h"
 #include "backend/messages.h"
 #include "backend/preconditions.h"
+#include "backend/written.h"
 #include "common/compat.h"
 #include "common/errors.h"
 #include "common/settings.h"
@@ -367,19 +369,63 @@ mode_fences(ZklMode mode)
 	return mode == ZKL_MODE_EXCLUSIVE || mode == ZKL_MODE_WRITE;
 }
 
+/* The number of triggers that are running. */
+static int
+trigger_depth(void)
+{
+	return DatumGetInt32(OidFunctionCall0(F_PG_TRIGGER_DEPTH));
+}
+
+/*
+ * Is a deferred trigger running? Every other trigger runs inside a statement that writes, or inside
+ * TRUNCATE. "call" is the innermost trigger if that is a guard, and otherwise NULL.
+ */
+static bool
+in_deferred_trigger(const TriggerData *call)
+{
+	return trigger_depth() > zkl_writers_running + (call != NULL && TRIGGER_FIRED_BY_TRUNCATE(call->tg_event));
+}
+
 /*
  * The token of the lock that this backend holds, or 0. Raises ZK001 when it is not
  * certain any more.
+ *
+ * A deferred trigger belongs to an earlier write, so it can use a lock that was released since. That
+ * is safe, because such a release takes effect only when the transaction ends.
  */
 static int64
-token_of_lock(const char *resource)
+token_of_lock(const TriggerData *call, const char *resource)
 {
 	char		name[ZKL_NAME_MAX + 1];
 
 	if (zkl_nholds == 0)
 		return 0;
 	zkl_check_resource(resource, name);
+	for (const ZklHold *hold = NULL; (hold = zkl_holds_next(name, hold)) != NULL;)
+	{
+		if (hold->state != ZKL_HOLD_RELEASED || !mode_fences(hold->mode) || !in_deferred_trigger(call))
+			continue;
+		if (!zkl_guard_is_certain(hold))
+			zkl_guard_raise(hold);
+		return hold->token;
+	}
 	return zkl_guard_fencing_token(name, false);
+}
+
+/*
+ * The token of this backend's lock, else the one that this transaction has presented, else 0. Code in
+ * a security-restricted operation cannot use its caller's token.
+ */
+static int64
+token_of_writer(const TriggerData *call, const char *resource)
+{
+	const Pass *known = find_pass(resource);
+	int64		token;
+
+	zkl_refuse_restricted();
+	zkl_guard_check();
+	token = token_of_lock(call, resource);
+	return token == 0 && known != NULL ? known->presented : token;
 }
 
 static void
@@ -603,7 +649,7 @@ require_own_token(TriggerData *call, const GuardCall *guard, int64 token)
 {
 	zkl_guard_check();
 	if (token > 0 && !InSecurityRestrictedOperation() &&
-		(zkl_fence_is_presented(guard->resource, token) || token_of_lock(guard->resource) == token))
+		(zkl_fence_is_presented(guard->resource, token) || token_of_lock(call, guard->resource) == token))
 		return;
 	ereport(ERROR,
 			(errcode(ZKL_ERRCODE_FENCING_TOKEN_MISSING),
@@ -620,15 +666,8 @@ require_own_token(TriggerData *call, const GuardCall *guard, int64 token)
 static void
 require_presentation(TriggerData *call, const GuardCall *guard, int64 token)
 {
-	int64		presented;
-	Pass	   *known;
+	int64		presented = token_of_writer(call, guard->resource);
 
-	zkl_guard_check();
-	zkl_refuse_restricted();
-	presented = token_of_lock(guard->resource);
-	known = find_pass(guard->resource);
-	if (presented == 0 && known != NULL)
-		presented = known->presented;
 	if (presented == token)
 		return;
 	ereport(ERROR,
@@ -647,30 +686,16 @@ require_presentation(TriggerData *call, const GuardCall *guard, int64 token)
 static void
 pass_without_column(Oid function, TriggerData *call, GuardCall *guard)
 {
-	int64		token;
-	Pass	   *known;
+	int64		token = token_of_writer(call, guard->resource);
 
-	/*
-	 * the writer's lock and token, and not those of whoever runs his code;
-	 * what a row brings along is its own
-	 */
-	zkl_refuse_restricted();
-	zkl_guard_check();
-	token = token_of_lock(guard->resource);
-	if (token != 0)
-	{
-		pass(function, guard->resource, token, false);
-		return;
-	}
-	known = find_pass(guard->resource);
-	if (known == NULL || known->presented == 0)
+	if (token == 0)
 		ereport(ERROR,
 				(errcode(ZKL_ERRCODE_FENCING_TOKEN_MISSING),
 				 errmsg("no fencing token for \"%s\"", guard->resource),
 				 errdetail("Table \"%s\" is guarded, but this backend does not hold the lock, and no token was presented in this transaction.",
 						   RelationGetRelationName(call->tg_relation)),
 				 errhint_guard(PRESENT_HINT)));
-	pass(function, guard->resource, known->presented, false);
+	pass(function, guard->resource, token, false);
 }
 
 /* zk_fence_guard(resource [, column [, 'checked']]) returns trigger */
