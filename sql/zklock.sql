@@ -234,6 +234,14 @@ LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION zk_fence_check(text, bigint) IS
 'present a fencing token for this transaction; raises an error if a higher one has been presented';
 
+CREATE FUNCTION zk_fence_require(resource text)
+RETURNS void
+AS 'MODULE_PATHNAME', 'zkl_fence_require'
+LANGUAGE C VOLATILE PARALLEL UNSAFE;
+
+COMMENT ON FUNCTION zk_fence_require(text) IS
+'check the fencing token that this backend holds or this transaction has presented; raises an error if there is none';
+
 CREATE FUNCTION zk_fence_guard()
 RETURNS trigger
 AS 'MODULE_PATHNAME', 'zkl_fence_guard'

@@ -113,6 +113,7 @@ static const Privilege privileges[] = {
 	{"zk_fence_guard", ACL_EXECUTE, LEVEL_FENCE, VERSION(1, 1)},
 	{"zk_fence_once", ACL_EXECUTE, LEVEL_FENCE, VERSION(1, 1)},
 	{"zk_fence_once_last", ACL_EXECUTE, LEVEL_FENCE, VERSION(1, 1)},
+	{"zk_fence_require", ACL_EXECUTE, LEVEL_FENCE, VERSION(1, 6)},
 	{"zk_fence_remote", ACL_INSERT, LEVEL_FENCE, VERSION(1, 1)},
 	{"zk_fence_remote", ACL_SELECT, LEVEL_FENCE | LEVELS_OBSERVING, VERSION(1, 1)},
 

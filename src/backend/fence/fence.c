@@ -144,6 +144,7 @@ typedef struct GuardCall
 
 PG_FUNCTION_INFO_V1(zkl_fence_check);
 PG_FUNCTION_INFO_V1(zkl_fence_guard);
+PG_FUNCTION_INFO_V1(zkl_fence_require);
 PG_FUNCTION_INFO_V1(zkl_fence_reset);
 
 /* ------------------------------------------------------------------------
@@ -811,6 +812,29 @@ zkl_fence_check(PG_FUNCTION_ARGS)
 	char	   *resource = zkl_resource_argument(fcinfo);
 
 	zkl_fence_present(fcinfo->flinfo->fn_oid, resource, zkl_token_argument(fcinfo, 1, resource));
+	PG_RETURN_VOID();
+}
+
+/* zk_fence_require(resource text) returns void */
+Datum
+zkl_fence_require(PG_FUNCTION_ARGS)
+{
+	char	   *resource = zkl_resource_argument(fcinfo);
+	char		name[ZKL_NAME_MAX + 1];
+	int64		token;
+
+	zkl_check_resource(resource, name);
+	token = token_of_writer(NULL, resource);
+	if (token == 0)
+		ereport(ERROR,
+				(errcode(ZKL_ERRCODE_FENCING_TOKEN_MISSING),
+				 errmsg("no fencing token for \"%s\"", resource),
+				 errdetail("This backend does not hold the lock, and no token was presented in this transaction."),
+				 errhint_guard(PRESENT_HINT)));
+	PreventCommandIfReadOnly("zk_fence_require()");
+
+	/* In a trigger, the call checks the snapshot of a write. */
+	pass(fcinfo->flinfo->fn_oid, resource, token, trigger_depth() == 0);
 	PG_RETURN_VOID();
 }
 

@@ -26,6 +26,7 @@ extern int64 zkl_token_argument(FunctionCallInfo fcinfo, int argno, const char *
 
 extern PGDLLEXPORT Datum zkl_fence_check(PG_FUNCTION_ARGS);
 extern PGDLLEXPORT Datum zkl_fence_guard(PG_FUNCTION_ARGS);
+extern PGDLLEXPORT Datum zkl_fence_require(PG_FUNCTION_ARGS);
 extern PGDLLEXPORT Datum zkl_fence_reset(PG_FUNCTION_ARGS);
 
 /* Has this transaction presented the token, in a savepoint that was not rolled back? */
