@@ -18,7 +18,7 @@ DECLARE
 	saved_timeout CONSTANT pg_catalog.text := pg_catalog.current_setting('lock_timeout');
 	schemas CONSTANT pg_catalog.name[] := pg_catalog.current_schemas(false);
 
-	relations CONSTANT pg_catalog.text[] := '{zk_fence, zk_fence_writer, zk_fence_remote}';
+	relations CONSTANT pg_catalog.text[] := '{zk_fence, zk_fence_writer, zk_fence_remote, zk_fence_outdated}';
 	functions CONSTANT pg_catalog.text[] := ARRAY[
 		'zk_fence_check(text, bigint)', 'zk_fence_once(text, timestamptz, bigint)', 'zk_fence_once_last(text)',
 		'zk_fence_guard()', 'zk_fence_reset(text, bigint)', 'zk_fence_once_reset(text, timestamptz)',
@@ -26,12 +26,13 @@ DECLARE
 		'zk_fence_verify()', 'zk_fence_protect()', 'zk_fence_validate(text, timestamptz, bigint)',
 		'zk_fence_state(text, boolean)', 'zk_fence_lock(text, bigint)', 'zk_fence_set(text, bigint, xid8, text)',
 		'zk_fence_pass(text, bigint)', 'zk_fence_snapshot(text)', 'zk_fence_accept(text, bigint, pg_snapshot)',
-		'zk_fence_level(text, text, boolean)'];
+		'zk_fence_level(text, text, boolean)', 'zk_fence_require(text)', 'zk_fence_replaced(text, bigint)',
+		'zk_fence_refuse(text, bigint, bigint)'];
 
 	-- The objects with one of those names. $1 is the schema, $2 the relations and $3 the functions.
 	members CONSTANT pg_catalog.text := $$
 		SELECT tableoid AS catalog, oid, relname AS name, relowner AS owner, relacl AS acl,
-			CASE relkind WHEN 'v' THEN 'view' ELSE 'table' END AS kind, oid::regclass::text AS identity
+			CASE relkind WHEN 'v' THEN 'view' WHEN 'S' THEN 'sequence' ELSE 'table' END AS kind, oid::regclass::text AS identity
 		FROM pg_class WHERE relnamespace = $1::regnamespace AND relname = ANY ($2)
 		UNION ALL
 		SELECT tableoid, oid, proname, proowner, coalesce(proacl, acldefault('f', proowner)), 'function', oid::regprocedure::text
@@ -62,7 +63,7 @@ DECLARE
 		classified AS (
 			SELECT *, CASE grantee WHEN 0::oid THEN 'PUBLIC' ELSE grantee::regrole::text END AS role,
 				by_owner AND (grantee IN (TABLE intended) OR (grantee = 'pg_monitor'::regrole::oid AND what = 'SELECT'))
-					AND (name IN ('zk_fence_check', 'zk_fence_once', 'zk_fence_once_last', 'zk_fence_guard')
+					AND (name IN ('zk_fence_check', 'zk_fence_once', 'zk_fence_once_last', 'zk_fence_guard', 'zk_fence_require')
 						OR (kind = 'view' AND what IN ('SELECT', 'INSERT', 'INSERT (token)'))) AS in_level,
 				privilege_type = 'SELECT' AND grantee NOT IN (TABLE writer) AS only_reads
 			FROM privilege)
@@ -95,6 +96,9 @@ DECLARE
 			HINT = 'Call the function as the owner. After a restore, or if the schema was renamed, run zklock-target.sql again.';
 	END IF$$;
 
+	-- Identifies the row "mark" of zk_fence until its next token or reset, whatever the session's settings.
+	fingerprint CONSTANT pg_catalog.text := $$hashtextextended(mark.resource || encode(timestamptz_send(mark.advanced_at), 'hex'), mark.token)$$;
+
 	me pg_catalog.oid;
 	database_owner pg_catalog.oid;
 	acts_as pg_catalog.text;
@@ -103,6 +107,8 @@ DECLARE
 	item pg_catalog.record;
 	commands pg_catalog.text;
 	oids pg_catalog.text;
+	all_oids pg_catalog.text;
+	added pg_catalog.text[];
 	installed pg_catalog.text;
 	names pg_catalog.text;
 	details pg_catalog.text;
@@ -224,6 +230,12 @@ BEGIN
 		) WITH (fillfactor = 50)$$, place);
 	END IF;
 
+	-- The fingerprint of the latest outdated mark, whose own token is stale. A transaction's first token was
+	-- higher than that mark, but its snapshot was too old. A sequence keeps its value after the rollback.
+	IF to_regclass(place || '.zk_fence_outdated') IS NULL THEN
+		EXECUTE format('CREATE SEQUENCE %1$s.zk_fence_outdated MINVALUE -9223372036854775808 OWNED BY %1$s.zk_fence_writer.presented', place);
+	END IF;
+
 	-- The view shows whether a reset has cleared the tick, which presented_by records as in the extension.
 	-- The subquery keeps UPDATE and DELETE from reaching zk_fence. A running job locks the view. The one of
 	-- a release before 1.5 then stays, which is safe.
@@ -253,15 +265,21 @@ BEGIN
 CREATE OR REPLACE FUNCTION @schema@.zk_fence_verify() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off AS $$
 DECLARE
-	relations oid[] := ARRAY[to_regclass('@schema@.zk_fence'), to_regclass('@schema@.zk_fence_writer'), to_regclass('@schema@.zk_fence_remote')];
+	relations oid[] := ARRAY[to_regclass('@schema@.zk_fence'), to_regclass('@schema@.zk_fence_writer'), to_regclass('@schema@.zk_fence_remote'),
+		to_regclass('@schema@.zk_fence_outdated')];
 	functions oid[] := ARRAY[@functions@];
 	owner oid := (SELECT relowner FROM pg_class WHERE oid = relations[1]);
 	intruder record;
 BEGIN
 	IF (SELECT count(*) FROM pg_class WHERE oid = ANY (relations) AND relowner = owner)
 		+ (SELECT count(*) FROM pg_proc WHERE oid = ANY (functions) AND proowner = owner) <> cardinality(relations || functions) THEN
-		RAISE object_not_in_prerequisite_state USING MESSAGE = 'an object of zklock-target.sql is missing or belongs to another role',
-			HINT = 'If an object was renamed, undo that. Then run zklock-target.sql again as the owner.';
+		-- The snapshot of a running job does not show the objects that an update has just added.
+		IF relations || functions <> '@all_oids@'::oid[] OR owner IS NULL
+			OR EXISTS (SELECT FROM pg_class WHERE oid = ANY (relations) AND relowner <> owner)
+			OR EXISTS (SELECT FROM pg_proc WHERE oid = ANY (functions) AND proowner <> owner) THEN
+			RAISE object_not_in_prerequisite_state USING MESSAGE = 'an object of zklock-target.sql is missing or belongs to another role',
+				HINT = 'If an object was renamed, undo that. Then run zklock-target.sql again as the owner.';
+		END IF;
 	END IF;
 	IF EXISTS (SELECT FROM unnest(functions) f WHERE has_function_privilege('public'::name, f, 'EXECUTE')) THEN
 		RAISE object_not_in_prerequisite_state USING MESSAGE = 'the fencing functions are disabled while PUBLIC can execute them',
@@ -359,9 +377,10 @@ BEGIN
 	INSERT INTO @schema@.zk_fence AS f (resource, token, advanced_at, presented_by) VALUES (job, 0, clock_timestamp(), 'nobody')
 	ON CONFLICT (resource) DO UPDATE SET token = f.token WHERE false;
 	SELECT * INTO STRICT mark FROM @schema@.zk_fence f WHERE f.resource = job COLLATE "C";
-	IF offered < mark.token THEN
+	IF offered < mark.token OR (offered = mark.token AND @fingerprint@ = (SELECT last_value FROM @schema@.zk_fence_outdated)) THEN
 		RAISE SQLSTATE 'ZK002' USING MESSAGE = format('fencing token %s for "%s" is stale', offered, job),
-			DETAIL = format('The newest token is %s, presented by %s.', mark.token, regexp_replace(mark.presented_by, '; tick reset$', '')),
+			DETAIL = CASE WHEN offered = mark.token THEN 'A higher token was presented by a transaction that has to be repeated.'
+				ELSE format('The newest token is %s, presented by %s.', mark.token, regexp_replace(mark.presented_by, '; tick reset$', '')) END,
 			HINT = 'Roll back, and acquire the lock again before you repeat the work. If a new token is stale too, the coordinator may have been restored or rebuilt: stop all writers, and call zk_fence_reset.';
 	END IF;
 
@@ -383,10 +402,30 @@ BEGIN
 	WHERE resource = job COLLATE "C";
 END $$;
 
+-- Returns the fingerprint of the mark if it is below the token, and otherwise null. Like zk_fence_snapshot,
+-- it is IMMUTABLE so that an assignment calls it with the older snapshot, which still shows the replaced mark.
+CREATE OR REPLACE FUNCTION @schema@.zk_fence_replaced(job text, offered bigint) RETURNS bigint
+LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+BEGIN
+	RETURN (SELECT @fingerprint@ FROM @schema@.zk_fence mark WHERE mark.resource = job COLLATE "C" AND mark.token < offered);
+END $$;
+
+-- Refuses an old snapshot. The replaced mark becomes outdated, unless this transaction began with a lower
+-- token, which its retry needs.
+CREATE OR REPLACE FUNCTION @schema@.zk_fence_refuse(job text, offered bigint, replaced bigint) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+BEGIN
+	PERFORM setval('@schema@.zk_fence_outdated', replaced) FROM @schema@.zk_fence f
+	WHERE f.resource = job COLLATE "C" AND f.lower_xid <> pg_current_xact_id();
+	RAISE serialization_failure USING MESSAGE = format('could not serialize access to "%s" under fencing token %s', job, offered),
+		DETAIL = 'A transaction that had presented a lower token ended after the current snapshot was taken, so its writes are not visible.',
+		HINT = 'Repeat the transaction, and run SELECT zk_fence_check(...) as a separate statement before the write. If the error recurs, first commit that statement in a separate transaction.';
+END $$;
+
 -- Compares the token with the mark, and raises the mark. Returns the transaction that the caller's
 -- snapshot must show, or null.
 CREATE OR REPLACE FUNCTION @schema@.zk_fence_pass(job text, offered bigint) RETURNS xid8
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
 	held record := @schema@.zk_fence_state(job, false);
 	lower_one xid8 := pg_current_xact_id_if_assigned();
@@ -395,6 +434,21 @@ BEGIN
 		RAISE invalid_parameter_value USING MESSAGE = format('invalid fencing token %s', offered), DETAIL = 'Fencing tokens are positive.';
 	ELSIF offered = held.token THEN
 		RETURN held.lower_xid;
+	END IF;
+
+	-- In REPEATABLE READ, PostgreSQL itself would refuse an old snapshot in zk_fence_lock. This INSERT waits
+	-- for the same writer, and fails in the same way. It adds no row, so the block needs no transaction ID.
+	IF held.token IS NULL AND current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+		BEGIN
+			INSERT INTO @schema@.zk_fence_writer (resource, xid, began)
+			SELECT w.resource, w.xid, w.began FROM @schema@.zk_fence_writer w, @schema@.zk_fence f
+			WHERE w.resource = job COLLATE "C" AND f.resource = job COLLATE "C" AND f.token < offered
+			ON CONFLICT DO NOTHING;
+		EXCEPTION WHEN serialization_failure THEN
+			PERFORM setval('@schema@.zk_fence_outdated', @schema@.zk_fence_replaced(job, offered));
+			RAISE serialization_failure USING MESSAGE = SQLERRM,
+				HINT = 'Repeat the transaction. If the error recurs, first commit SELECT zk_fence_check(...) in a separate READ COMMITTED transaction.';
+		END;
 	END IF;
 	IF offered > (@schema@.zk_fence_lock(job, offered)).token THEN
 		-- If this transaction has passed before, it is itself the last one with a lower token.
@@ -419,18 +473,24 @@ CREATE OR REPLACE FUNCTION @schema@.zk_fence_accept(job text, offered bigint, se
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
 	held record := @schema@.zk_fence_state(job, true);
+	known text;
+	replaced bigint;
 BEGIN
 	-- An old snapshot is harmless in a statement that reads nothing. Only the client's text can show
 	-- that. Without literals, comments and the known calls, it must be a SELECT without FROM and parentheses.
 	IF NOT pg_visible_in_snapshot(@schema@.zk_fence_pass(job, offered), seen) THEN
+		-- These functions build names. One is not known if a user's function could be taken for it.
+		SELECT concat('zk_fence_(check|once)|now|date_trunc', string_agg('|' || name, '')) INTO known
+		FROM unnest('{cast, coalesce, concat, concat_ws, convert_to, current_database, current_schema, current_setting,
+			encode, format, lower, lpad, md5, replace, to_char, upper}'::text[]) name
+		WHERE NOT EXISTS (SELECT FROM pg_proc WHERE oid >= 16384::oid AND proname ~* ($re$\m$re$ || name || '$'));
 		IF (SELECT bool_and(rest ~* $re$^\s*select\M$re$ AND rest !~* $re$\(|\mfrom\M$re$)
 			FROM regexp_split_to_table(regexp_replace(current_query() COLLATE "C", $re$'[^']*'|-{2}[^\n]*|/[*][^*]*[*]/$re$, ' ', 'g'), ';') part,
-				regexp_replace(part, $re$\m(zk_fence_(check|once)|now|date_trunc)"{0,1}\s*\($re$, '', 'gi') rest
+				regexp_replace(part, format($re$\m(%s)"{0,1}\s*\($re$, known), '', 'gi') rest
 			WHERE part ~* 'zk_fence_(check|once|remote)') IS NOT TRUE
 		THEN
-			RAISE serialization_failure USING MESSAGE = format('could not serialize access to "%s" under fencing token %s', job, offered),
-				DETAIL = 'A transaction that had presented a lower token ended after the current snapshot was taken, so its writes are not visible.',
-				HINT = 'Repeat the transaction, and run SELECT zk_fence_check(...) as a separate statement before the write.';
+			replaced := @schema@.zk_fence_replaced(job, offered);
+			PERFORM @schema@.zk_fence_refuse(job, offered, replaced);
 		END IF;
 	END IF;
 	IF held.presented IS DISTINCT FROM offered THEN
@@ -579,14 +639,37 @@ BEGIN
 		held.lower_xid := @schema@.zk_fence_pass(job, offered);
 	END IF;
 	IF NOT pg_visible_in_snapshot(held.lower_xid, pg_current_snapshot()) THEN
-		RAISE serialization_failure USING MESSAGE = format('could not serialize access to "%s" under fencing token %s', job, offered),
-			DETAIL = 'A transaction that had presented a lower token ended after the current snapshot was taken, so its writes are not visible.',
-			HINT = 'Repeat the transaction, and run SELECT zk_fence_check(...) as a separate statement before the write.';
+		PERFORM @schema@.zk_fence_refuse(job, offered, @schema@.zk_fence_replaced(job, offered));
 	END IF;
 	IF TG_OP = 'DELETE' THEN
 		RETURN OLD;
 	END IF;
 	RETURN NEW;
+END $$;
+
+-- Does what a guard without a column does. It is VOLATILE, because the planner can omit other calls.
+CREATE OR REPLACE FUNCTION @schema@.zk_fence_require(resource text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	held record;
+	seen pg_snapshot;
+	replaced bigint;
+BEGIN
+	@check_owner@;
+	held := @schema@.zk_fence_state($1, true);
+	IF held.presented IS NULL THEN
+		PERFORM @schema@.zk_fence_verify();
+		PERFORM @schema@.zk_fence_validate($1, NULL::timestamptz, 0::bigint);
+		RAISE SQLSTATE 'ZK004' USING MESSAGE = format('no fencing token for "%s"', $1), DETAIL = 'No token was presented in this transaction.',
+			HINT = 'Present the token of the lock''s holder with zk_fence_check. Through postgres_fdw, call zk_fence_present first.';
+	ELSIF held.presented <> held.token THEN
+		held.lower_xid := @schema@.zk_fence_pass($1, held.presented);
+	END IF;
+	seen := @schema@.zk_fence_snapshot($1);
+	IF NOT pg_visible_in_snapshot(held.lower_xid, seen) THEN
+		replaced := @schema@.zk_fence_replaced($1, held.presented);
+		PERFORM @schema@.zk_fence_refuse($1, held.presented, replaced);
+	END IF;
 END $$;
 
 -- The view's first trigger. A row with passed = true asks whether this transaction has the token already.
@@ -637,7 +720,7 @@ BEGIN
 	END IF;
 	LOCK TABLE @schema@.zk_fence IN SHARE UPDATE EXCLUSIVE MODE;
 	EXECUTE format('%1$s SELECT, INSERT, INSERT (token) ON @schema@.zk_fence_remote %2$s %3$s;
-		%1$s EXECUTE ON FUNCTION @schema@.zk_fence_guard(), @schema@.zk_fence_check(text, bigint),
+		%1$s EXECUTE ON FUNCTION @schema@.zk_fence_guard(), @schema@.zk_fence_check(text, bigint), @schema@.zk_fence_require(text),
 			@schema@.zk_fence_once(text, timestamptz, bigint), @schema@.zk_fence_once_last(text) %2$s %3$s',
 		CASE WHEN granting THEN 'GRANT' ELSE 'REVOKE' END, CASE WHEN granting THEN 'TO' ELSE 'FROM' END, grantee);
 	IF granting AND NOT has_schema_privilege('public'::name, '@schema@'::regnamespace::oid, 'USAGE') THEN
@@ -663,14 +746,34 @@ END $$;
 
 	$functions$;
 	commands := replace(replace(replace(commands, '@check_owner@', check_owner), '@check_caller@', check_caller), '@checked@', checked);
-	commands := replace(commands, '@compared@', compared);
+	commands := replace(replace(commands, '@compared@', compared), '@fingerprint@', fingerprint);
 	commands := replace(commands, '@functions@', (SELECT string_agg(format('to_regprocedure(%L)', '@schema@.' || f), ', ') FROM unnest(functions) f));
+
+	added := ARRAY(SELECT place || '.' || f FROM unnest(functions) f WHERE is_update AND to_regprocedure(place || '.' || f) IS NULL);
 
 	-- The OIDs of new functions are known only in the second pass.
 	FOR pass IN 1..2 LOOP
 		EXECUTE 'SELECT ' || replace(checked, '@schema@', place) INTO oids;
-		EXECUTE replace(replace(commands, '@oids@', oids), '@schema@', place);
+		all_oids := ARRAY(SELECT to_regclass(place || '.' || r)::oid FROM unnest(relations) r)
+			|| ARRAY(SELECT to_regprocedure(place || '.' || f)::oid FROM unnest(functions) f);
+		EXECUTE replace(replace(replace(commands, '@oids@', oids), '@all_oids@', all_oids), '@schema@', place);
 	END LOOP;
+
+	-- A function that an update adds gets nothing from default privileges.
+	FOR item IN SELECT oid, grantee FROM pg_proc, aclexplode(coalesce(proacl, acldefault('f', proowner)))
+		WHERE oid = ANY (added::regprocedure[]::oid[]) AND grantee <> me
+	LOOP
+		EXECUTE format('REVOKE ALL ON FUNCTION %s FROM %s', item.oid::regprocedure, CASE item.grantee WHEN 0::oid THEN 'PUBLIC' ELSE item.grantee::regrole::text END);
+	END LOOP;
+
+	-- Before version 1.6, the whole level was four functions and two privileges on the view.
+	IF place || '.zk_fence_require(text)' = ANY (added) THEN
+		FOR item IN EXECUTE format($$SELECT role FROM (WITH member AS (%s), %s) p
+			WHERE in_level AND what <> 'INSERT (token)' GROUP BY role HAVING count(*) = 6$$, members, privileges) USING place, relations, functions
+		LOOP
+			EXECUTE format('GRANT EXECUTE ON FUNCTION %s.zk_fence_require(text) TO %s', place, item.role);
+		END LOOP;
+	END IF;
 
 	-- Triggers fire in the order of their names. One that is intact stays, because replacing it would
 	-- wait for running jobs. The number is the pg_trigger.tgtype of the events and the level.
@@ -711,6 +814,9 @@ END $$;
 		WHERE has_excess$$, members, privileges)
 	INTO commands USING place, relations, functions;
 	EXECUTE commands || format('GRANT SELECT ON %1$s.zk_fence_remote TO pg_monitor; SELECT %1$s.zk_fence_verify()', place);
+
+	-- A role that can dump the tables must be able to dump the sequence too.
+	EXECUTE format('GRANT SELECT ON %s.zk_fence_outdated TO PUBLIC', place);
 
 	-- The database's owner must be able to dump it. pg_database_owner covers later owners too, but
 	-- PostgreSQL 13 lacks that role, and an owner with NOINHERIT can lack its privileges.
@@ -753,12 +859,12 @@ END $$;
 
 	EXECUTE format($$SELECT string_agg(DISTINCT role, ', ') FILTER (WHERE in_level AND what <> 'SELECT') AS intended,
 			string_agg(DISTINCT role, ', ') FILTER (WHERE NOT kept) AS others,
-			string_agg(DISTINCT role, ', ') FILTER (WHERE in_level AND what <> 'SELECT' AND parts < 6) AS incomplete
+			string_agg(DISTINCT role, ', ') FILTER (WHERE in_level AND what <> 'SELECT' AND parts < 7) AS incomplete
 		FROM (SELECT *, count(*) FILTER (WHERE in_level AND what <> 'INSERT (token)') OVER (PARTITION BY role) AS parts
 			FROM (WITH member AS (%s), %s) p) p$$, members, privileges)
 	INTO item USING place, relations, functions;
 	RAISE NOTICE 'roles with the level "fence": %', coalesce(item.intended, 'none');
-	-- The whole level is four functions and two privileges on the view.
+	-- The whole level is five functions and two privileges on the view.
 	IF item.incomplete IS NOT NULL THEN
 		RAISE WARNING 'roles with only a part of that level: %', item.incomplete
 			USING HINT = 'Unless you intend that, call zk_grant for them.';

@@ -88,6 +88,7 @@ sub documented
 	  && any { m{40001: .* read/write dependencies} } values %$answer;
 	return 'a writer that rolled back'
 	  if $extension eq 'error 40001' && (($undone{$resource} // 0) > $client->{snapshot} || $other->{undid}{$resource});
+	return 'an outdated mark that the file has not kept' if $answer->{extension} =~ /ZK002.*has to be repeated/s;
 	return unless $operation->{keeps_token};
 	my $presented = ($client->{presented}[-1]{$resource} // 0) == $operation->{keeps_token};
 	return 'an UPDATE that keeps a token that was not presented' if !$presented && $file eq 'error ZK004';
@@ -168,6 +169,7 @@ sub random_operation
 		{ sql => "DO \$\$ BEGIN PERFORM zk_fence_check('$resource', $token); END \$\$", presents => $token },
 		{ sql => "INSERT INTO zk_fence_remote VALUES ('$resource', $token, $tick) RETURNING passed", presents => $token },
 		{ sql => "INSERT INTO zk_fence_remote VALUES ('$resource', $token, NULL, " . pick(qw(true true false NULL)) . ') RETURNING passed', presents => $token },
+		{ sql => "SELECT zk_fence_require('$resource')" },
 		{ sql => "SELECT zk_fence_once_last('$resource')", reads => 1 },
 		{ sql => "SELECT tick FROM zk_fence_remote WHERE resource = '$resource'", reads => 1 },
 		pick({ sql => "SELECT zk_fence_reset('$resource', $token)", presents => 0 }, { sql => "SELECT zk_fence_once_reset('$resource', " . pick($tick, 'NULL') . ')' }),
@@ -285,7 +287,7 @@ my @tokens = (1, 0, -1, 'NULL', '9223372036854775807');
 my @ticks = (q{now() + '50 s'}, q{now() + '5 min'}, q{'infinity'}, q{'-infinity'}, 'NULL');
 foreach my $name (@names)
 {
-	same_outcome($_, "SELECT $_") foreach "zk_fence_once_last($name)", "zk_fence_reset($name)", "zk_fence_once_reset($name)",
+	same_outcome($_, "SELECT $_") foreach "zk_fence_once_last($name)", "zk_fence_require($name)", "zk_fence_reset($name)", "zk_fence_once_reset($name)",
 	  (map { ("zk_fence_check($name, $_)", "zk_fence_reset($name, $_)") } @tokens), map { "zk_fence_once_reset($name, $_)" } @ticks;
 	foreach my $tick (@ticks)
 	{

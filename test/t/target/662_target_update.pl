@@ -56,11 +56,14 @@ foreach my $case ([qw(1.3 public)], [qw(1.3 zk)], [qw(1.4 public)], [qw(1.4 zk)]
 	my $marks = "$path SELECT tableoid, * FROM zk_fence; SELECT tableoid, * FROM zk_fence_writer";
 	my $before = must('owner', $marks);
 	my $job = ZkTest::Session->new($node, database => $db, user => 'billing');
-	$job->query("$path BEGIN; SELECT zk_fence_check('job', 6); INSERT INTO entry VALUES (6)");
+	$job->query("$path BEGIN ISOLATION LEVEL " . ($schema eq 'zk' ? 'REPEATABLE READ' : 'READ COMMITTED'));
+	$job->query("SELECT zk_fence_check('job', 6); INSERT INTO entry VALUES (6)");
+	must('owner', 'ALTER DEFAULT PRIVILEGES GRANT ALL ON FUNCTIONS TO backup');
 
 	unlike(install_target($node, $db, $path), qr/revoked|WARNING/, 'the update revokes nothing, and does not wait for a job');
 	is(must('owner', $marks), $before, 'it keeps the marks');
 	is(must('owner', $path . $objects), $expected, 'functions, guards and grants are those of a new installation');
+	is($job->query(q{INSERT INTO zk_fence_remote VALUES ('other', 1) RETURNING passed}), 't', 'the job can still present a token');
 	is($job->query('INSERT INTO entry VALUES (6); COMMIT; SELECT count(*) FROM entry'), 2, 'the job commits');
 	$job->quit;
 	like(as('billing', "$path SELECT zk_fence_check('job', 5)"), qr/ZK002/, 'a stale token is refused');
