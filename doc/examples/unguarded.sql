@@ -2,9 +2,11 @@
 --
 -- A write that names the table "unguarded" can change rows of the table "guarded" without firing
 -- its trigger "tgname" or an equivalent one. A disabled guard is listed with its own table.
+-- A trigger whose function names zk_fence_require counts as a guard too.
 
 WITH RECURSIVE guard AS (
-	SELECT t.* FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid WHERE p.proname = 'zk_fence_guard'
+	SELECT t.* FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
+	WHERE p.proname = 'zk_fence_guard' OR p.prosrc ~* 'zk_fence_require'
 ), below (guarded, member) AS (
 	-- The rows of a guarded table include those of its partitions and children.
 	SELECT tgrelid, tgrelid FROM guard
