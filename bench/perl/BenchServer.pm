@@ -132,6 +132,7 @@ sub wait_until
 	script			text of the script
 	clients			default 1
 	seconds			how long
+	transactions	or how many for each client
 	define			variables: { name => value }
 	log				0: no latencies, which cost a line in a file for each transaction
 	may_fail		1: clients may end with an error
@@ -156,7 +157,7 @@ sub pgbench_start
 	my $clients = $opt{clients} // 1;
 	my @call = ('pgbench', '-n', '-M', 'prepared', '-h', $work, '-p', $self->{port}, '-U', 'postgres', '-c', $clients, '-j');
 	push @call, $clients > 1 ? 2 : 1;
-	push @call, '-T', $opt{seconds} < 1 ? 1 : int($opt{seconds} + 0.5);
+	push @call, $opt{transactions} ? ('-t', $opt{transactions}) : ('-T', $opt{seconds} < 1 ? 1 : int($opt{seconds} + 0.5));
 	push @call, map { ('-D', "$_=$opt{define}{$_}") } sort keys %{ $opt{define} // {} };
 	push @call, '-l', '--log-prefix', $base unless defined $opt{log} && !$opt{log};
 	open my $script, '>', "$base.sql" or croak "$base.sql: $!";

@@ -6,6 +6,7 @@ use strict;
 use warnings;
 
 use BenchCost;
+use BenchFenced qw(fenced_forms start_fenced run_fenced);
 use BenchInstructions qw(count_instructions statement_names);
 use BenchMeasure;
 use BenchPage;
@@ -36,7 +37,23 @@ sub measure_against
 		$cycles->('handover', '64 waiters on one lock', 'one', 65, 'rate');
 		measure_transactions(@servers) if $is_wanted->('commit') && $coordinator == ensemble($coordinators[0], 1);
 		$_->stop foreach @servers;
+		compare_fenced($coordinator, $bin) if $is_wanted->('fenced');
 	}
+	return;
+}
+
+# The guard for each tenant needs version 1.6. A quarter of the transactions keeps the comparison short.
+sub compare_fenced
+{
+	my ($coordinator, $bin) = @_;
+	my ($here, $there) = map { [ start_fenced($coordinator, $_) ] } undef, $bin;
+	my $has_require = $there->[0]->query(q{SELECT to_regproc('zk_fence_require')}) ne '';
+	foreach my $form (grep { $has_require || $_->[0] !~ /tenant/ } fenced_forms())
+	{
+		my $what = "fenced: \l$form->[0], " . $coordinator->product;
+		compare($what, both($what, sub { return run_fenced($_[0], $form->[1], $_[1] / 4) }, $here->[0], $there->[0]), 'median');
+	}
+	$_->stop foreach @$here, @$there;
 	return;
 }
 
