@@ -3,12 +3,14 @@
  * nesting.c
  *	  Recognize a run inside the command of another run with the same name.
  *
- * The variable ZKLOCK_RUNS has a line for each enclosing run: the process group of its command, its
- * holder and its name, separated by tabs. The "holder" is the server and process that have the lock,
- * as the detail of a lock timeout names them. It tells the lock from one on another coordinator.
+ * The variable ZKLOCK_RUNS has an entry GROUP.NAME.HOLDER for each enclosing run, and "_" after each.
+ * NAME and HOLDER are hexadecimal, so that the value is one plain word for a shell. HOLDER is the server
+ * and process that have the lock, as the detail of a lock timeout names them. It tells the lock from
+ * one on another coordinator.
  *
- * A daemon inherits the variable too. It is not part of the command, because neither it nor one of its
- * ancestors is in that process group.
+ * GROUP is a process group whose end the run awaits: that of its command, or of the command of a run in
+ * that group. A member of the group can never get the lock. A descendant outside of the group may be
+ * awaited by its parent, or be detached. A daemon inherits the variable too, but is no descendant.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -21,39 +23,78 @@
 
 #include "run/descendants.h"
 #include "run/nesting.h"
-#include "run/report.h"
 
 #define VARIABLE	"ZKLOCK_RUNS"
 
-bool
-nesting_export(const char *name, const char *holder)
-{
-	const char *outer = getenv(VARIABLE);
-	char	   *runs;
-	bool		exported;
+/* The length of a name or holder in the variable, at most. */
+#define HEX_SIZE	1024
 
-	if (asprintf(&runs, "%d\t%s\t%s\n%s", (int) getpgrp(), holder, name, outer != NULL ? outer : "") < 0)
-		return false;
-	exported = setenv(VARIABLE, runs, 1) == 0;
-	free(runs);
-	return exported;
+typedef struct Entry
+{
+	pid_t		group;
+	char		name[HEX_SIZE];
+	char		holder[HEX_SIZE];
+} Entry;
+
+/* Truncates a text that does not fit. */
+static const char *
+to_hex(const char *text, char hex[HEX_SIZE])
+{
+	hex[0] = '\0';
+	for (size_t i = 0; text[i] != '\0' && 2 * i + 2 < HEX_SIZE; i++)
+		snprintf(hex + 2 * i, 3, "%02x", (unsigned char) text[i]);
+	return hex;
+}
+
+/* Reads the entry at "text". Returns the rest, or NULL at the end and for any other format. */
+static const char *
+read_entry(const char *text, Entry *entry)
+{
+	char	   *rest;
+	int			length = 0;
+
+	if (text == NULL)
+		return NULL;
+	entry->group = (pid_t) strtol(text, &rest, 10);
+	(void) sscanf(rest, ".%1023[0-9a-f].%1023[0-9a-f]_%n", entry->name, entry->holder, &length);
+	return length > 0 ? rest + length : NULL;
 }
 
 bool
-nesting_is_inside(const char *name, const char *holder)
+nesting_export(const char *name, const char *holder, pid_t wrapper_group)
 {
-	const char *value = getenv(VARIABLE);
-	char	   *runs = check_allocation(strdup(value != NULL ? value : ""));
-	bool		inside = false;
+	char	   *value = NULL;
+	size_t		size;
+	FILE	   *stream = open_memstream(&value, &size);
+	Entry		entry;
+	bool		exported;
 
-	for (char *rest = runs, *line; !inside && (line = strsep(&rest, "\n")) != NULL;)
+	if (stream == NULL)
+		return false;
+	fprintf(stream, "%d.%s.%s_", (int) getpgrp(), to_hex(name, entry.name), to_hex(holder, entry.holder));
+	for (const char *rest = getenv(VARIABLE); (rest = read_entry(rest, &entry)) != NULL;)
+		fprintf(stream, "%d.%s.%s_", (int) (entry.group == wrapper_group ? getpgrp() : entry.group), entry.name, entry.holder);
+	exported = fclose(stream) == 0 && setenv(VARIABLE, value, 1) == 0;
+	free(value);
+	return exported;
+}
+
+Nesting
+nesting_find(const char *name, const char *detail)
+{
+	Nesting		nesting = NESTING_NONE;
+	char		hex[HEX_SIZE];
+	Entry		entry;
+
+	for (const char *rest = getenv(VARIABLE); (rest = read_entry(rest, &entry)) != NULL;)
 	{
-		const char *group = strsep(&line, "\t");
-		const char *its_holder = strsep(&line, "\t");
-
-		inside = line != NULL && strcmp(line, name) == 0 && (holder == NULL || strstr(holder, its_holder) != NULL) &&
-			descends_from_group((pid_t) strtol(group, NULL, 10));
+		if (strcmp(entry.name, to_hex(name, hex)) != 0 || !descends_from_group(entry.group))
+			continue;
+		if (detail != NULL && strstr(to_hex(detail, hex), entry.holder) == NULL)
+			continue;
+		if (detail != NULL && entry.group == getpgrp())
+			return NESTING_CERTAIN;
+		nesting = NESTING_POSSIBLE;
 	}
-	free(runs);
-	return inside;
+	return nesting;
 }

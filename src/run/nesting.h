@@ -7,21 +7,27 @@
  *
  *-------------------------------------------------------------------------
  */
-#ifndef ZKL_RUN_NESTING_H
-#define ZKL_RUN_NESTING_H
+#ifndef ZKL_NESTING_H
+#define ZKL_NESTING_H
 
 #include <stdbool.h>
+#include <sys/types.h>
+
+/* Does a run that holds the lock wait for this process? */
+typedef enum Nesting
+{
+	NESTING_NONE,
+	NESTING_POSSIBLE,
+	NESTING_CERTAIN
+} Nesting;
 
 /*
  * Adds this run to the environment. The calling process must be about to execute the command.
  * Returns false if memory is short.
  */
-extern bool nesting_export(const char *name, const char *holder);
+extern bool nesting_export(const char *name, const char *holder, pid_t wrapper_group);
 
-/*
- * Is this process part of the command of a run with that name? Unless "holder" is NULL, that text must
- * also contain the run's holder.
- */
-extern bool nesting_is_inside(const char *name, const char *holder);
+/* "detail" names the lock's holder. If it is NULL, the result is never certain. */
+extern Nesting nesting_find(const char *name, const char *detail);
 
-#endif							/* ZKL_RUN_NESTING_H */
+#endif							/* ZKL_NESTING_H */

@@ -128,18 +128,20 @@ wait_for_lock(const Request *request, Connection *connection)
 }
 
 /*
- * Exits if an enclosing run holds the lock. This run would wait for itself, or report a success without
- * any work. Returns false if the server cannot be asked.
+ * Exits if an enclosing run holds the lock and waits for this one. This run would wait for itself, or
+ * report a success without any work. Warns if that is only possible. Returns false if the server
+ * cannot be asked.
  *
- * Only the detail of a timeout names the holder to every role. If it names none, the run is refused too.
+ * Only the detail of a timeout names the holder to every role. It quotes a name if it knows the holder.
  */
 static bool
 refuse_nesting(Connection *connection)
 {
 	const Options *options = connection->options;
 	const char *detail;
+	Nesting		nesting;
 
-	if (!nesting_is_inside(options->name, NULL))
+	if (nesting_find(options->name, NULL) == NESTING_NONE)
 		return true;
 	connection_send_call(connection, IF_NOT_HELD, "CALL", "zk_lock_wait", WAIT_ARGUMENTS("'1 s'"), NULL);
 	if (connection_await(connection, zkl_now() + REPLY_TIMEOUT))
@@ -150,7 +152,10 @@ refuse_nesting(Connection *connection)
 	if (!connection_failed_with(connection, "55P03"))
 		return false;
 	detail = PQresultErrorField(connection->result, PG_DIAG_MESSAGE_DETAIL);
-	if (!nesting_is_inside(options->name, detail != NULL && strstr(detail, " is held by ") != NULL ? detail : NULL))
+	nesting = nesting_find(options->name, detail != NULL && strchr(detail, '"') != NULL ? detail : NULL);
+	if (nesting == NESTING_POSSIBLE)
+		report("warning: this run was started under lock \"%s\", and cannot get it until the enclosing zklock-run has ended", options->name);
+	if (nesting != NESTING_CERTAIN)
 		return true;
 	report("cannot run %s \"%s\" inside its own command: the enclosing zklock-run holds the lock", options->job ? "job" : "under lock", options->name);
 	close_and_exit(connection, options->job || options->timeout == WAIT_FOREVER ? STATUS_UNAVAILABLE : options->taken_status);

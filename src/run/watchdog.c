@@ -89,7 +89,7 @@ execute_command(const Watchdog *watchdog, const Connection *connection, const si
 	message_send(watchdog->socket, MESSAGE_STARTED, getpid());
 
 	sigprocmask(SIG_SETMASK, mask, NULL);
-	if (nesting_export(connection->options->name, connection->holder))
+	if (nesting_export(connection->options->name, connection->holder, watchdog->wrapper_group))
 		execvp(command[0], command);
 	error = errno;
 	report("could not execute \"%s\": %s", command[0], strerror(error));

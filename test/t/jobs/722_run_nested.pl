@@ -1,4 +1,4 @@
-# zklock-run inside the command of another one: the same lock is refused, and everything else works.
+# zklock-run inside the command of another one: a certain wait for itself is refused, and everything else works.
 
 use strict;
 use warnings;
@@ -35,9 +35,10 @@ my %refused = (
 	'the same lock' => [ 69, outer('lock', "$inner lock -- echo ran") ],
 	'through another server' => [ 69, outer('peer', "$inner $on_peer peer -- echo ran") ],
 	'below another lock' => [ 69, outer('deep', "$inner between -- $inner deep -- echo ran") ],
-	'in another process group' => [ 69, outer('group', "timeout 1h $inner group -- echo ran; exit \$?") ],
+	'in a subshell' => [ 69, outer('group', "($inner group -- echo ran) & wait \$!") ],
 	'with a timeout' => [ 75, outer('timed', "$inner -w 1h timed -- echo ran") ]);
 my %works = (
+	'a script that passes the variables on' => outer(q{it's"*}, qq{$inner 'a b' -c 'env -i \$(env | grep ^ZKLOCK_[RT][UO]) /bin/echo ran'}),
 	'another lock' => outer('one', "$inner one/more -- echo ran"),
 	'another coordinator' => outer('free', "$inner $on_apart free -- echo ran"),
 	'a job on another coordinator' => outer('--job shared', "$inner $on_apart --job shared -- echo ran"),
@@ -46,6 +47,10 @@ my %works = (
 # This daemon requests the lock while its own run still holds it.
 write_file("$dir/daemon", "until [ -e $dir/detached ]; do sleep 0.1; done; $inner daemon -- echo ran >$dir/out 2>&1\n");
 my $starter = outer('daemon', "(setsid sh $dir/daemon &); touch $dir/detached; until [ -e $dir/end ]; do sleep 0.1; done");
+
+# The enclosing run does not wait for another process group, so these follow-ups can get the lock.
+my %detach = (session => 'setsid', timeout => 'timeout 1h');
+my %followed = map { $_ => outer($_, "$detach{$_} $inner $_ -- echo ran & until [ -e $dir/end ]; do sleep 0.1; done") } keys %detach;
 
 foreach my $case (sort keys %refused)
 {
@@ -59,7 +64,9 @@ $holder->query(q{SELECT zk_lock_release('taken')});
 is(join('|', $works{$_}->status, $works{$_}->stdout, $works{$_}->stderr), "0|ran\n|", "$_: works") foreach sort keys %works;
 
 poll_until(sub { contenders($zk, 'daemon') == 2 }) // die 'the daemon does not wait';
+is($followed{$_}->await(stderr => qr/(warning|cannot run)/), 'warning', "a follow-up under $detach{$_} gets a warning") foreach sort keys %detach;
 write_file("$dir/end", '');
+is($_->status . ' ' . $_->await(stdout => qr/(ran)/), '0 ran', 'and runs after the command') foreach values %followed;
 is($starter->status, 0, 'a command leaves a daemon');
 is(poll_until(sub { read_file("$dir/out") }) && read_file("$dir/out"), "ran\n", 'that daemon gets the lock next');
 is(nodes_left($zk, $PostgreSQL::Test::Utils::timeout_default), 0, 'no lock stays');
