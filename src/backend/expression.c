@@ -17,7 +17,6 @@
 #include "postgres.h"
 
 #include "access/transam.h"
-#include "catalog/dependency.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "parser/parse_coerce.h"
@@ -56,13 +55,13 @@ is_builtin_type(Oid type)
 }
 
 static bool
-is_accepted_call(Oid function, const List *arguments, Oid extension)
+is_accepted_call(Oid function, const List *arguments, const ZklOwnFunctions *own)
 {
 	TYPCATEGORY result;
 	const char *name;
 
 	if (function >= FirstNormalObjectId)
-		return OidIsValid(extension) && getExtensionOfObject(ProcedureRelationId, function) == extension;
+		return own->contains(function, own->extension);
 	if (func_volatile(function) != PROVOLATILE_STABLE)
 		return func_volatile(function) == PROVOLATILE_IMMUTABLE;
 
@@ -79,20 +78,20 @@ is_accepted_call(Oid function, const List *arguments, Oid extension)
 
 /* Checks one node, without its operands. */
 static bool
-is_accepted_node(Node *node, Oid extension)
+is_accepted_node(Node *node, const ZklOwnFunctions *own)
 {
 	switch (nodeTag(node))
 	{
 		case T_FuncExpr:
 			return !((FuncExpr *) node)->funcretset &&
-				is_accepted_call(((FuncExpr *) node)->funcid, ((FuncExpr *) node)->args, extension);
+				is_accepted_call(((FuncExpr *) node)->funcid, ((FuncExpr *) node)->args, own);
 		case T_OpExpr:
 		case T_DistinctExpr:
 		case T_NullIfExpr:
 			return !((OpExpr *) node)->opretset &&
-				is_accepted_call(get_opcode(((OpExpr *) node)->opno), ((OpExpr *) node)->args, extension);
+				is_accepted_call(get_opcode(((OpExpr *) node)->opno), ((OpExpr *) node)->args, own);
 		case T_ScalarArrayOpExpr:
-			return is_accepted_call(get_opcode(((ScalarArrayOpExpr *) node)->opno), NIL, extension);
+			return is_accepted_call(get_opcode(((ScalarArrayOpExpr *) node)->opno), NIL, own);
 		case T_CoerceViaIO:
 		case T_MinMaxExpr:
 			/* The input or comparison of another type can run a user's code. */
@@ -123,14 +122,14 @@ is_accepted_node(Node *node, Oid extension)
 }
 
 static bool
-has_refused_node(Node *node, void *extension)
+has_refused_node(Node *node, void *own)
 {
 	return node != NULL &&
-		(!is_accepted_node(node, *(Oid *) extension) || expression_tree_walker(node, has_refused_node, extension));
+		(!is_accepted_node(node, own) || expression_tree_walker(node, has_refused_node, own));
 }
 
 bool
-zkl_reads_no_table(Node *expression, Oid extension)
+zkl_reads_no_table(Node *expression, const ZklOwnFunctions *own)
 {
-	return !has_refused_node(expression, &extension);
+	return !has_refused_node(expression, unconstify(ZklOwnFunctions *, own));
 }

@@ -366,40 +366,11 @@ connection_next_event(const Connection *connection)
 }
 
 static bool
-await_job_end(Connection *connection, const char *error, ZklTime until)
+await_job_end(Connection *connection, Condition condition, const char *error, ZklTime until)
 {
-	connection_send_call(connection, IF_ANY_BACKEND, "SELECT", "zk_job_end",
+	connection_send_call(connection, condition, "SELECT", "zk_job_end",
 						 error != NULL ? "$2::pg_catalog.text" : "NULL::pg_catalog.text", error);
 	return connection_await(connection, until);
-}
-
-/*
- * Ends the attempt if the backend has this run's grant. On failure, connection->result has the cause.
- *
- * The call has no condition, because a loss cancels any statement but a plain call, even when it has
- * recorded the tick. So the token is read first, and a transaction keeps a pooler on that backend.
- */
-static bool
-end_own_attempt(Connection *connection, const char *error, ZklTime until)
-{
-	char		sql[512];
-	PGresult   *result;
-	bool		ended;
-
-	if (!execute(connection, "BEGIN", until))
-		return false;
-	snprintf(sql, sizeof(sql), "SELECT %s.zk_fencing_token(" NAME ")", connection->schema);
-	send_statement(connection, sql, connection->options->name, NULL);
-	ended = connection_await(connection, until) && strtoll(PQgetvalue(connection->result, 0, 0), NULL, 10) == connection->token &&
-		await_job_end(connection, error, until);
-	if (connection->in_flight)
-		return false;
-	result = connection->result;
-	connection->result = NULL;
-	(void) execute(connection, "ROLLBACK", until);
-	PQclear(connection->result);
-	connection->result = result;
-	return ended;
 }
 
 /* Ends the attempt. After ZK003 its result is unknown, and the call can be repeated. */
@@ -411,7 +382,7 @@ end_job(Connection *connection, const char *error)
 
 	for (;;)
 	{
-		if (end_own_attempt(connection, error, until))
+		if (await_job_end(connection, IF_OWN_GRANT, error, until))
 			return true;
 		if (!connection_failed_with(connection, "ZK003") || zkl_now() >= until)
 			break;
@@ -423,7 +394,7 @@ end_job(Connection *connection, const char *error)
 	 * reach another run's attempt, so it must not report a success.
 	 */
 	if (connection_failed_with(connection, "ZK001") &&
-		await_job_end(connection, error != NULL ? error : "the lock could not be confirmed", until))
+		await_job_end(connection, IF_ANY_BACKEND, error != NULL ? error : "the lock could not be confirmed", until))
 		return false;
 
 	/* The detail of a loss names its cause, such as the job's timeout. */
@@ -432,7 +403,7 @@ end_job(Connection *connection, const char *error)
 		report("the attempt at job \"%s\" has failed, because its lock is lost. %s", connection->options->name, cause);
 	else
 		report("could not end job \"%s\": %s", connection->options->name,
-			   connection_succeeded(connection) ? NOT_OWN_GRANT : connection_error(connection));
+			   connection_condition_failed(connection) ? NOT_OWN_GRANT : connection_error(connection));
 	return false;
 }
 

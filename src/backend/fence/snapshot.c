@@ -96,6 +96,12 @@ zkl_is_part_of_running(TransactionId xid)
 	return top != xid && TransactionIdIsInProgress(top);
 }
 
+static bool
+is_of_extension(Oid function, Oid extension)
+{
+	return getExtensionOfObject(ProcedureRelationId, function) == extension;
+}
+
 /*
  * Does the statement that runs only call zklock, and read no table? Then it reads and writes
  * nothing by its own snapshot, and those that follow have newer ones. One that runs inside
@@ -106,7 +112,7 @@ zkl_is_part_of_running(TransactionId xid)
 static bool
 statement_is_alone(Oid function)
 {
-	Oid			extension = getExtensionOfObject(ProcedureRelationId, function);
+	ZklOwnFunctions own = {is_of_extension, getExtensionOfObject(ProcedureRelationId, function)};
 	const PlannedStmt *statement;
 	Plan	   *plan;
 	ListCell   *cell;
@@ -120,8 +126,8 @@ statement_is_alone(Oid function)
 		return ActivePortal == NULL;	/* by the fast path, or in a
 										 * background worker */
 	plan = statement->planTree;
-	if (plan != NULL && IsA(plan, Limit) && zkl_reads_no_table(((Limit *) plan)->limitCount, InvalidOid) &&
-		zkl_reads_no_table(((Limit *) plan)->limitOffset, InvalidOid))
+	if (plan != NULL && IsA(plan, Limit) && zkl_reads_no_table(((Limit *) plan)->limitCount, &own) &&
+		zkl_reads_no_table(((Limit *) plan)->limitOffset, &own))
 		plan = plan->lefttree;
 	if (statement->commandType != CMD_SELECT || statement->hasModifyingCTE ||
 		statement->subplans != NIL || plan->lefttree != NULL || plan->qual != NIL)
@@ -130,13 +136,13 @@ statement_is_alone(Oid function)
 	{
 		foreach(cell, ((FunctionScan *) plan)->functions)
 		{
-			if (!zkl_reads_no_table(lfirst_node(RangeTblFunction, cell)->funcexpr, extension))
+			if (!zkl_reads_no_table(lfirst_node(RangeTblFunction, cell)->funcexpr, &own))
 				return false;
 		}
 	}
 	else if (!IsA(plan, Result) || ((Result *) plan)->resconstantqual != NULL)
 		return false;
-	return zkl_reads_no_table((Node *) plan->targetlist, extension);
+	return zkl_reads_no_table((Node *) plan->targetlist, &own);
 }
 
 static bool

@@ -52,11 +52,23 @@ zkl_is_lock_function(Oid function)
 	return false;
 }
 
+/* zklock-run tests its token in the argument of zk_job_end, which a later loss must not cancel. */
+static bool
+is_token_function(Oid function, Oid extension)
+{
+	FmgrInfo	flinfo;
+
+	fmgr_info(function, &flinfo);
+	return flinfo.fn_addr == zkl_fencing_token;
+}
+
 /* "node" can also be a list of arguments, or NULL. */
 static bool
 is_argument(Node *node)
 {
-	return (zkl_reads_no_table(node, InvalidOid) || !contain_mutable_functions(node)) && !contain_var_clause(node);
+	static const ZklOwnFunctions own = {.contains = is_token_function};
+
+	return (zkl_reads_no_table(node, &own) || !contain_mutable_functions(node)) && !contain_var_clause(node);
 }
 
 static bool
