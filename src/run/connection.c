@@ -33,6 +33,8 @@
 #define IS_NOT_HELD		"NOT %s.zk_lock_is_held(" NAME ")"
 #define IS_OWN_GRANT	"%s.zk_fencing_token(" NAME ") OPERATOR(pg_catalog.=) '%" PRId64 "'::pg_catalog.int8"
 
+#define RESET_TIMEOUT	ZKL_MS(1000)
+
 #define NOT_OWN_GRANT	"the backend does not have this run's grant: " POOLER_ADVICE
 
 /*
@@ -85,7 +87,7 @@ send_check(Connection *connection)
 	send_statement(connection, sql, connection->options->name, NULL);
 }
 
-/* Processes the input that has arrived, without blocking. */
+/* Processes the input that has arrived, without blocking. Keeps the first result with rows or an error. */
 static void
 receive(Connection *connection)
 {
@@ -97,7 +99,7 @@ receive(Connection *connection)
 
 		if (result == NULL)
 			connection->in_flight = false;
-		else if (connection->result == NULL)
+		else if (connection->result == NULL && PQresultStatus(result) != PGRES_COMMAND_OK)
 			connection->result = result;
 		else
 			PQclear(result);
@@ -140,15 +142,6 @@ connection_await(Connection *connection, ZklTime until)
 			break;
 	}
 	return connection_succeeded(connection);
-}
-
-/* Runs statements that return no rows, and returns whether the first one has succeeded. */
-static bool
-execute(Connection *connection, const char *sql, ZklTime until)
-{
-	send_statement(connection, sql, NULL, NULL);
-	(void) connection_await(connection, until);
-	return !connection->in_flight && PQresultStatus(connection->result) == PGRES_COMMAND_OK;
 }
 
 const char *
@@ -233,90 +226,93 @@ connection_open(const Options *options, Hosts *hosts, char *errors, size_t size)
 	return connection;
 }
 
-void
-connection_free(Connection *connection)
+/*
+ * The session's settings that override those of the role and the database. The format takes the idle
+ * timeout, and then whether notices are needed. A null value leaves a setting as it is.
+ *
+ * Only --timeout limits the wait for the lock. The idle timeout releases the lock of a wrapper that
+ * is stopped or partitioned, after its command has been killed. A deferrable snapshot would wait for
+ * other transactions.
+ *
+ * A pooler can give this backend to an application. So the isolation level changes only where
+ * PostgreSQL refuses it, which is SERIALIZABLE on a standby.
+ */
+#define OVERRIDES \
+	"(VALUES ('transaction_timeout', '0'), ('zklock.acquire_timeout', '0'), " \
+	"('idle_session_timeout', '%" PRId64 "'), ('exit_on_error', 'off'), ('default_transaction_deferrable', 'off'), " \
+	"('client_min_messages', CASE WHEN %s THEN 'notice' END), " \
+	"('default_transaction_isolation', CASE WHEN pg_catalog.pg_is_in_recovery() AND " \
+	"pg_catalog.current_setting('default_transaction_isolation') OPERATOR(pg_catalog.=) 'serializable' THEN 'repeatable read' END)) v (name, value) " \
+	"WHERE value OPERATOR(pg_catalog.<>) pg_catalog.current_setting(name, true)"
+
+/* The columns of the statement that prepares the session. */
+enum
 {
-	PQclear(connection->result);
-	PQfinish(connection->pg);
-	free(connection);
-}
+	COLUMN_SCHEMA,
+	COLUMN_SERVER,
+	COLUMN_PROCESS,
+	COLUMN_SESSION_TIMEOUT,
+	COLUMN_RESETS
+};
 
 /*
- * Overrides the settings of the role and the database. Only --timeout limits the
- * wait for the lock. The idle timeouts release the lock of a wrapper that is
- * stopped or partitioned, after its command has been killed.
- *
- * SET comes first, because it needs no snapshot. A serializable snapshot is
- * refused on a standby, and a deferrable one waits for other transactions.
+ * SET comes first, because it needs no snapshot. A server's name that is not ASCII is left out, because
+ * the database's encoding can change it, or make the statement fail. Without the library, a setting of
+ * zklock can have any value.
  */
-static bool
-configure_session(Connection *connection, bool needs_notices)
+#define PREPARE_SESSION \
+	"SET statement_timeout = 0; SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET lock_timeout = 0; SET jit = off; " \
+	"SELECT (SELECT pg_catalog.quote_ident(n.nspname::pg_catalog.text) FROM pg_catalog.pg_extension e " \
+	"JOIN pg_catalog.pg_namespace n ON n.oid OPERATOR(pg_catalog.=) e.extnamespace WHERE e.extname OPERATOR(pg_catalog.=) 'zklock'), " \
+	"CASE WHEN server OPERATOR(pg_catalog.~) '^[ -~]*$' THEN server END, pg_catalog.pg_backend_pid(), " \
+	"CASE WHEN timeout OPERATOR(pg_catalog.~) '^[0-9]{1,9}(ms|s|min)$' THEN pg_catalog.date_part('epoch', timeout::pg_catalog.interval) END, " \
+	"(SELECT pg_catalog.string_agg(CASE WHEN pg_catalog.set_config(name, value, false) IS NOT NULL " \
+	"THEN pg_catalog.format('RESET %%s; ', name) END, '') FROM " OVERRIDES ") " \
+	"FROM pg_catalog.current_setting('zklock.server_name', true) server, pg_catalog.current_setting('zklock.session_timeout', true) timeout"
+
+static const char *
+column(const Connection *connection, int number)
 {
-	char		idle_ms[32];
-
-	if (!execute(connection,
-				 "SET statement_timeout = 0; SET default_transaction_isolation = 'read committed'; "
-				 "SET lock_timeout = 0; SET exit_on_error = off; SET jit = off",
-				 zkl_now() + REPLY_TIMEOUT))
-		return false;
-	snprintf(idle_ms, sizeof(idle_ms), "%" PRId64, 2 * connection->options->grace / 1000 + 1000);
-	send_statement(connection,
-				   "SELECT pg_catalog.count(pg_catalog.set_config(name, value, false)) "
-				   "FROM (VALUES ('idle_session_timeout', $1::pg_catalog.text), ('idle_in_transaction_session_timeout', $1), "
-				   "('transaction_timeout', '0'), ('zklock.acquire_timeout', '0'), "
-				   "('client_min_messages', $2::pg_catalog.text)) v (name, value) "
-				   "WHERE pg_catalog.current_setting(name, true) IS NOT NULL AND value OPERATOR(pg_catalog.<>) ''",
-				   idle_ms, needs_notices ? "notice" : "");
-	return connection_await(connection, zkl_now() + REPLY_TIMEOUT);
-}
-
-static bool
-find_schema(Connection *connection)
-{
-	send_statement(connection,
-				   "SELECT (SELECT pg_catalog.quote_ident(n.nspname::pg_catalog.text) "
-				   "FROM pg_catalog.pg_extension e "
-				   "JOIN pg_catalog.pg_namespace n ON n.oid OPERATOR(pg_catalog.=) e.extnamespace "
-				   "WHERE e.extname OPERATOR(pg_catalog.=) 'zklock')",
-				   NULL, NULL);
-	if (!connection_await(connection, zkl_now() + REPLY_TIMEOUT))
-		return false;
-	connection->lacks_extension = PQgetisnull(connection->result, 0, 0);
-	snprintf(connection->schema, sizeof(connection->schema), "%s", PQgetvalue(connection->result, 0, 0));
-	return !connection->lacks_extension;
-}
-
-/*
- * Sets the holder, or leaves it empty. A server's name that is not ASCII is left out, because the
- * database's encoding can change it, or make the statement fail.
- *
- * Also sets job_timeout. The server waits up to its session timeout for the record of a job.
- */
-static bool
-identify_backend(Connection *connection)
-{
-	send_statement(connection,
-				   "SELECT CASE WHEN name OPERATOR(pg_catalog.~) '^[ -~]*$' THEN name END, pg_catalog.pg_backend_pid(), "
-				   "pg_catalog.date_part('epoch', pg_catalog.current_setting('zklock.session_timeout', true)::pg_catalog.interval) "
-				   "FROM pg_catalog.current_setting('zklock.server_name', true) name",
-				   NULL, NULL);
-	connection->job_timeout = REPLY_TIMEOUT;
-	if (connection_await(connection, zkl_now() + REPLY_TIMEOUT))
-	{
-		ZklTime		session_timeout = ZKL_MS(1000) * strtol(PQgetvalue(connection->result, 0, 2), NULL, 10);
-
-		snprintf(connection->holder, sizeof(connection->holder), "%s\", process %s,",
-				 PQgetvalue(connection->result, 0, 0), PQgetvalue(connection->result, 0, 1));
-		if (session_timeout > REPLY_TIMEOUT)
-			connection->job_timeout = session_timeout;
-	}
-	return !connection->in_flight && PQstatus(connection->pg) == CONNECTION_OK;
+	return PQgetvalue(connection->result, 0, number);
 }
 
 bool
 connection_prepare(Connection *connection, bool needs_notices)
 {
-	return configure_session(connection, needs_notices) && find_schema(connection) && identify_backend(connection);
+	char		sql[sizeof(PREPARE_SESSION) + 32];
+	ZklTime		session_timeout;
+
+	snprintf(sql, sizeof(sql), PREPARE_SESSION, 2 * connection->options->grace / 1000 + 1000, needs_notices ? "true" : "false");
+	send_statement(connection, sql, NULL, NULL);
+	if (!connection_await(connection, zkl_now() + REPLY_TIMEOUT))
+		return false;
+
+	/* A pooler gives its clients process numbers of its own. */
+	if (strtol(column(connection, COLUMN_PROCESS), NULL, 10) != PQbackendPID(connection->pg))
+		snprintf(connection->resets, sizeof(connection->resets), "%sRESET jit; RESET lock_timeout; RESET statement_timeout",
+				 column(connection, COLUMN_RESETS));
+
+	/* The server waits up to its session timeout for the record of a job. */
+	session_timeout = ZKL_MS(1000) * strtol(column(connection, COLUMN_SESSION_TIMEOUT), NULL, 10);
+	connection->job_timeout = session_timeout > REPLY_TIMEOUT ? session_timeout : REPLY_TIMEOUT;
+	snprintf(connection->holder, sizeof(connection->holder), "%s\", process %s,",
+			 column(connection, COLUMN_SERVER), column(connection, COLUMN_PROCESS));
+	snprintf(connection->schema, sizeof(connection->schema), "%s", column(connection, COLUMN_SCHEMA));
+	connection->lacks_extension = connection->schema[0] == '\0';
+	return !connection->lacks_extension;
+}
+
+void
+connection_free(Connection *connection)
+{
+	if (connection->resets[0] != '\0' && !connection->in_flight)
+	{
+		send_statement(connection, connection->resets, NULL, NULL);
+		(void) connection_await(connection, zkl_now() + RESET_TIMEOUT);
+	}
+	PQclear(connection->result);
+	PQfinish(connection->pg);
+	free(connection);
 }
 
 const char *

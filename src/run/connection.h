@@ -36,6 +36,8 @@ typedef struct Connection
 	PGconn	   *pg;
 	char		schema[256];	/* of the extension, quoted */
 	char		holder[512];	/* this backend; see nesting.c */
+	char		resets[512];	/* behind a pooler: SQL that undoes the
+								 * settings */
 	bool		lacks_extension;
 	ZklTime		job_timeout;	/* for the reply to a job's begin or end */
 	int64_t		token;			/* of this run's grant; 0 until then */
@@ -53,6 +55,8 @@ typedef struct Connection
  * accepts the connection. The hosts that fail are excluded, and their errors are appended to "errors".
  */
 extern Connection *connection_open(const Options *options, Hosts *hosts, char *errors, size_t size);
+
+/* Closes the connection. Behind a pooler, it first resets the settings of connection_prepare(). */
 extern void connection_free(Connection *connection);
 
 /*

@@ -50,9 +50,9 @@ export_column(const Connection *connection, const char *variable, int column)
 }
 
 static _Noreturn void
-close_and_exit(const Connection *connection, int status)
+close_and_exit(Connection *connection, int status)
 {
-	PQfinish(connection->pg);
+	connection_free(connection);
 	exit(status);
 }
 
@@ -69,7 +69,7 @@ describe_failure(const Connection *connection, char *text, size_t size)
 
 /* Reports why the last statement failed, and exits. */
 static _Noreturn void
-fail(const Connection *connection)
+fail(Connection *connection)
 {
 	char		text[PIPE_BUF];
 

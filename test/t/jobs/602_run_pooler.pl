@@ -28,6 +28,7 @@ append_to_file("$dir/users", qq{"$user" ""\n});
 append_to_file("$dir/pgbouncer.ini", <<"END");
 [databases]
 postgres = host=@{[ $node->host ]} port=@{[ $node->port ]} pool_mode=transaction pool_size=1
+statements = host=@{[ $node->host ]} port=@{[ $node->port ]} dbname=postgres pool_mode=statement pool_size=1
 [pgbouncer]
 listen_addr =
 listen_port = $port
@@ -42,6 +43,7 @@ poll_until(sub { -S "$dir/.s.PGSQL.$port" }) // die slurp_file("$dir/log");
 
 my $pool = "host=$dir port=$port user=$user dbname=postgres";
 sub connstr { return $pool; }
+sql($node, "ALTER DATABASE postgres SET $_") foreach 'default_transaction_isolation = serializable', q{statement_timeout = '1h'};
 my $client = ZkTest::Session->new(bless {}, __PACKAGE__);
 
 sub run { my (@arguments) = @_; return ZkRun->start($node, '-d', $pool, @arguments); }
@@ -72,6 +74,22 @@ sub one_is_refused
 	is(join('', map { $_->stdout } @runs), "ran\n", "$what: one command runs");
 	like(join('', map { $_->stderr } @runs), qr/already holds lock .*session mode/, "$what: the other run says why");
 	return;
+}
+
+# The application keeps its isolation level during a run, and has all its settings afterwards.
+my $settings = 'SELECT name, setting FROM pg_settings ORDER BY 1';
+my $before = $client->query($settings);
+my $shared = run(qw(-g 4s settings -- psql -XAt -d), $pool, '-c', 'SHOW transaction_isolation');
+is($shared->status . ' ' . $shared->stdout, "0 serializable\n", 'a run does not lower the isolation level of the pool');
+is($client->query($settings), $before, 'and leaves no setting');
+isnt(run(qw(--job unknown -- true))->status, 0, 'a run fails');
+is($client->query($settings), $before, 'and leaves none either');
+
+sql($node, schedule_hourly('statements'));
+foreach my $output ("ran\n", '')
+{
+	my $run = ZkRun->start($node, '-d', "$pool dbname=statements", qw(-g 4s --job statements -- echo ran));
+	is($run->status . $run->stdout, "0$output", 'in statement mode, a tick runs once');
 }
 
 one_is_refused('a try', start_two('free'));
