@@ -496,6 +496,8 @@ zkl_entries_event(const ZklEvent *event)
 	entry = &zkl_shared->entries[entryno];
 	request = &zkl_worker.requests[entryno];
 	phase = pg_atomic_read_u32(&entry->phase);
+	/* A backend changes the serial number before it publishes the phase. */
+	pg_read_barrier();
 	if (event->serial != entry->serial || phase == ZKL_PHASE_FREE || phase == ZKL_PHASE_FILLING)
 		return;					/* of an earlier use */
 

@@ -851,9 +851,10 @@ warn_about_permits(const Wait *wait)
 	if (pg_atomic_read_u32(&entry->ahead) == 0)
 		return;
 	ask_holder(wait->entryno, zkl_now() + ZKL_MS(ASK_AFTER_BUSY_MS));
+	if ((pg_atomic_read_u32(&entry->flags) & ZKL_FLAG_ANSWERED) == 0)
+		return;
 	pg_read_barrier();
-	if ((pg_atomic_read_u32(&entry->flags) & ZKL_FLAG_ANSWERED) == 0 ||
-		entry->holder.permits == 0 || entry->holder.permits == wait->permits)
+	if (entry->holder.permits == 0 || entry->holder.permits == wait->permits)
 		return;
 	ereport(WARNING,
 			(errmsg("%s is used with different numbers of leases", zkl_lock_label(entry->name)),
