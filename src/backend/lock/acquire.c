@@ -311,6 +311,22 @@ zkl_how_to_free_locks(void)
 	return "Release backend-level locks and run COMMIT to free those that this transaction keeps until it ends";
 }
 
+/* Returns the text as one word for a POSIX shell. */
+static char *
+quote_for_shell(const char *text)
+{
+	StringInfoData word;
+
+	initStringInfo(&word);
+	for (; *text != '\0'; text++)
+	{
+		if (*text == '\'')
+			appendStringInfoString(&word, "'\\'");
+		appendStringInfoChar(&word, *text);
+	}
+	return psprintf("'%s'", word.data);
+}
+
 static void
 raise_failed(Wait *wait, ZklEntry *entry)
 {
@@ -334,8 +350,8 @@ raise_failed(Wait *wait, ZklEntry *entry)
 					 errmsg("sequence numbers of lock \"%s\" are exhausted", name),
 					 errdetail("%s numbers the contenders of a lock up to 2147483647. Equal or negative numbers would allow two holders.",
 							   zkl_coordinator_name()),
-					 errhint("When no client uses the lock, delete its directory to restart the numbers at 0: zkCli.sh delete \"%s/%s\"",
-							 zkl_text_for_message(zkl_root), name)));
+					 errhint("When no client uses the lock, delete its directory to restart the numbers at 0: zkCli.sh delete %s",
+							 quote_for_shell(psprintf("%s/%s", zkl_text_for_message(zkl_root), name)))));
 			break;
 		case ZKL_REFUSAL_TIE:
 			ereport(ERROR,
