@@ -117,6 +117,11 @@ typedef int ProcNumber;
 #define ZKL_LXID vxid.lxid
 #endif
 
+/* 18 or earlier: the expected value need not be aligned to 8 bytes, which a variable on i386 is not. */
+#if PG_VERSION_NUM < 180000
+#define pg_atomic_compare_exchange_u64 pg_atomic_compare_exchange_u64_impl
+#endif
+
 /* 18: ExecutorRun lost its last parameter. */
 #if PG_VERSION_NUM < 180000
 #define ZKL_EXECUTOR_RUN_PARAMS QueryDesc *queryDesc, ScanDirection direction, uint64 count, bool execute_once

@@ -9,6 +9,7 @@
  */
 #include "postgres.h"
 
+#include "common/compat.h"
 #include "shared/desk.h"
 
 ZklDesk    *zkl_desks = NULL;

@@ -12,6 +12,7 @@
 #include "storage/latch.h"
 #include "storage/proc.h"
 
+#include "common/compat.h"
 #include "worker/internal.h"
 
 /*
