@@ -22,7 +22,7 @@
  *
  * Stands for:
  *	src/shared/shmem.c			zkl_entry_take(), zkl_entry_submit(), zkl_entry_let_go(), zkl_entry_free()
- *	src/backend/lock/acquire.c	zkl_wait_check(), grant_is_good()
+ *	src/backend/lock/wait.c		zkl_wait_check(), grant_is_good()
  *	src/backend/lock/locks.c	zkl_lock_is_held()
  *	src/backend/holds.c			zkl_pending_is_lost(), zkl_holds_add()
  *	src/backend/guard/doom.c	refresh(), zkl_guard_is_certain(), zkl_still_good()

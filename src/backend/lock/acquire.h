@@ -37,7 +37,4 @@ extern bool zkl_acquire_several(const char *const *names, int n, ZklMode mode, b
  */
 extern int64 zkl_acquire_for_job(const char *name, bool xact_level);
 
-/* Returns the start of a hint at a limit of locks: whether a release or COMMIT frees them. */
-extern const char *zkl_how_to_free_locks(void);
-
 #endif							/* ZKL_ACQUIRE_H */

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * internal.h
- *	  The wait for one name, which acquire.c and batch.c share.
+ *	  The wait for one name, which acquire.c, batch.c, wait.c and request.c share.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -89,11 +89,24 @@ restart_clock(Wait *wait)
 		wait->deadline = wait->start + ZKL_MS(TRY_TIMEOUT_MS);
 }
 
+/* request.c */
+
+extern ZklEntry *zkl_fill_entry(Wait *wait, bool speculative);
+
 /*
  * Make a speculative request. From here on its entry is pending, and must be released on any error.
  * The caller notifies the worker.
  */
 extern ZklEntry *zkl_wait_speculate(Wait *wait);
+
+/* wait.c */
+
+/* Start the clock, and set the deadline. "timeout" is in ms, or ZKL_WAIT_FOREVER. */
+extern void zkl_begin_wait(Wait *wait, bool try, int timeout);
+
+/* A new call has not yet waited for the role's allowance of new names. */
+extern void zkl_reset_throttling(void);
+extern void zkl_warn_about_permits(const Wait *wait);
 
 /* Return the result of the request, and note the entry's phase. A refusal raises an error. */
 extern WaitStep zkl_wait_check(Wait *wait, ZklEntry *entry);
@@ -106,6 +119,8 @@ extern void zkl_wait_pause(Wait *wait, ZklTime longest);
 
 /* Acquire one name with an ordinary request. If it is held, wait only until its lease is current. */
 extern WaitStep zkl_wait_for_one(Wait *wait);
+
+/* batch.c */
 
 /* Acquire these names in order. The granted entries stay pending, whatever the result. */
 extern WaitStep zkl_wait_for_all(Wait *waits, int n);

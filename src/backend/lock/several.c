@@ -21,6 +21,7 @@
 #include "backend/args.h"
 #include "backend/functions.h"
 #include "backend/lock/acquire.h"
+#include "backend/lock/refusal.h"
 #include "backend/messages.h"
 #include "backend/preconditions.h"
 #include "shared/shmem.h"
