@@ -131,6 +131,15 @@ ask_holder(int index, ZklTime until)
 		sleep_on_latch((until - zkl_now()) / 1000);
 }
 
+static void
+log_still_waiting(const Wait *wait, ZklTime now, const char *detail)
+{
+	ereport(LOG,
+			(errmsg("zklock: process %d still waiting for %s after %ld ms", MyProcPid,
+					zkl_lock_label(wait->name), (long) ((now - wait->start) / 1000)),
+			 errdetail("%s", detail)));
+}
+
 /*
  * log_lock_waits: PostgreSQL logs a wait for longer than deadlock_timeout; so do we,
  * with the holder's server, for which the worker is asked first.
@@ -151,12 +160,8 @@ log_wait(Wait *wait, ZklEntry *entry, ZklTime now)
 	{
 		wait->logged = WAIT_LOGGED;
 		holder = zkl_describe_holder(entry);
-		ereport(LOG,
-				(errmsg("zklock: process %d still waiting for %s after %ld ms", MyProcPid,
-						zkl_lock_label(wait->name), (long) ((now - wait->start) / 1000)),
-				 holder != NULL ? errdetail("%s %u contenders are ahead.", holder,
-											pg_atomic_read_u32(&entry->ahead)) :
-				 errdetail("%u contenders are ahead.", pg_atomic_read_u32(&entry->ahead))));
+		log_still_waiting(wait, now, psprintf("%s%s%u contenders are ahead.", holder != NULL ? holder : "",
+											  holder != NULL ? " " : "", pg_atomic_read_u32(&entry->ahead)));
 	}
 }
 
@@ -264,10 +269,7 @@ report_throttling(Wait *wait, ZklTime now, bool *logged)
 	if (log_lock_waits && !*logged && now >= wait->start + ZKL_MS(DeadlockTimeout))
 	{
 		*logged = true;
-		ereport(LOG,
-				(errmsg("zklock: process %d still waiting for %s after %ld ms", MyProcPid,
-						zkl_lock_label(wait->name), (long) ((now - wait->start) / 1000)),
-				 errdetail(THROTTLED_DETAIL)));
+		log_still_waiting(wait, now, THROTTLED_DETAIL);
 	}
 	if (!wait->told_throttling && now >= wait->start + ZKL_MS(TROUBLE_AFTER_MS) && zkl_client_can_hear(0))
 	{
