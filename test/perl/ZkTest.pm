@@ -37,7 +37,7 @@ use Test::More ();
 use EtcdCluster;
 use ZkEnsemble;
 use ZkProcess qw(process_state);
-use ZkQuery qw(query_directly);
+use ZkWire qw(query_directly);
 
 our @EXPORT = qw(coordinator on_etcd zookeeper_only etcd_only $coordinator zk_server wait_for_lease wait_for_full_lease worker_of debug_worker postmaster_of processes_of shut_out move_to roles_of poll_until
   files_below shared_library instrumented begin_load end_load zk_pair_without_standby
@@ -458,7 +458,7 @@ sub members
 	return join ' ', grep { $_ =~ $of } $zk->ls(ROOT . '/.zklock');
 }
 
-# sql($node, $query, $database): the answer, as safe_psql gives it. A single statement needs no psql; see ZkQuery.
+# sql($node, $query, $database): the answer, as safe_psql gives it. A single statement needs no psql; see ZkWire.
 sub sql
 {
 	my ($node, $query, $database) = @_;

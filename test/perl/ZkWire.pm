@@ -9,7 +9,11 @@
 #
 # The senders only put into a buffer. sync, flush, query and call send it, wait, and return
 # { error => SQLSTATE or undef, message, rows => [ first columns ], notices => [ SQLSTATE ],
-# suspended => 0|1, status => I|T|E, ended => 1 when the connection is }.
+# suspended => 0|1, status => I|T|E, ended => 1 when the connection is, lines => [ rows as "psql -At"
+# prints them ], reports => { E => text of errors, N => text of notices } }.
+#
+# query_directly() serves sql() of ZkTest. The tests run many thousand single statements, and starting
+# psql costs more processor time than the server needs for them.
 #
 # Copyright (c) 2026, zklock developers
 
@@ -19,22 +23,26 @@ use strict;
 use warnings;
 
 use Carp;
+use Exporter 'import';
 use IO::Select;
 use IO::Socket::UNIX;
-use Time::HiRes qw(time);
+use List::Util qw(any);
+use Time::HiRes qw(time sleep);
 
+our @EXPORT_OK = qw(query_directly);
+
+# new($node, %options): database, name (application_name), and timeout (for an answer; 0 is none).
+# Dies if the server refuses the connection or asks for a password.
 sub new
 {
-	my ($class, $node) = @_;
+	my ($class, $node, %opt) = @_;
 	my $socket = IO::Socket::UNIX->new(Peer => $node->host . '/.s.PGSQL.' . $node->port)
 	  or croak "cannot connect: $!";
-	my $self = bless { socket => $socket, out => '', in => '' }, $class;
-	my $user = getpwuid $<;
-	my $startup = pack 'N', 3 << 16;
-	$startup .= "$_\0" foreach 'user', $user, 'database', 'postgres', 'application_name', 'zkwire', '';
-	syswrite $socket, pack('N', 4 + length $startup) . $startup;
+	my $self = bless { socket => $socket, out => '', in => '', timeout => $opt{timeout} // 60 }, $class;
+	my @startup = (user => scalar getpwuid($>), database => $opt{database} // 'postgres', application_name => $opt{name} // 'zkwire');
+	$self->put('', pack('N', 3 << 16) . join '', map { "$_\0" } @startup, '');
 	my $answer = $self->answer('Z');
-	croak $answer->{message} if $answer->{error};
+	croak $answer->{message} // 'the server closed the connection' if $answer->{ended};
 	return $self;
 }
 
@@ -110,11 +118,24 @@ sub has_input
 	return length $self->{in} || scalar(() = IO::Select->new($self->{socket})->can_read($timeout));
 }
 
+# Decode values that each follow their length.
+sub values_of
+{
+	my ($bytes) = @_;
+	my @values;
+	while (length $bytes)
+	{
+		my $length = unpack 'l>', substr $bytes, 0, 4, '';
+		push @values, $length < 0 ? undef : substr $bytes, 0, $length, '';
+	}
+	return @values;
+}
+
 sub answer
 {
 	my ($self, $last, $count) = @_;
-	my %answer = (rows => [], notices => [], suspended => 0);
-	my $until = time + 60;
+	my %answer = (rows => [], notices => [], lines => [], suspended => 0);
+	my $until = time + $self->{timeout};
 	my $pattern = qr/^$last$/;
 
 	$self->transmit;
@@ -129,19 +150,18 @@ sub answer
 			my $body = substr $self->{in}, 5, $length - 4;
 			substr($self->{in}, 0, 1 + $length) = '';
 
-			if ($type eq 'D')
+			croak 'the server asks for a password' if $type eq 'R' && unpack 'N', $body;
+			if ($type eq 'D' || $type eq 'V')
 			{
-				my ($columns, $size) = unpack 'nN', $body;
-				push @{ $answer{rows} }, $size == 0xFFFFFFFF ? undef : substr $body, 6, $size;
-			}
-			elsif ($type eq 'V')
-			{
-				my $size = unpack 'N', $body;
-				push @{ $answer{rows} }, $size == 0xFFFFFFFF ? undef : substr $body, 4, $size;
+				my @values = values_of($type eq 'D' ? substr($body, 2) : $body);
+				push @{ $answer{rows} }, $values[0];
+				push @{ $answer{lines} }, join '|', map { $_ // '' } @values if @values;
 			}
 			elsif ($type eq 'E' || $type eq 'N')
 			{
 				my %field = map { (substr($_, 0, 1) => substr $_, 1) } split /\0/, $body;
+				my %label = (M => $field{S}, D => 'DETAIL', H => 'HINT', W => 'CONTEXT');
+				$answer{reports}{$type} .= "$label{$_}:  $field{$_}\n" foreach grep { defined $field{$_} } qw(M D H W);
 				if ($type eq 'N') { push @{ $answer{notices} }, $field{C}; }
 				else { @answer{qw(error message)} = @field{qw(C M)}; }
 			}
@@ -151,13 +171,44 @@ sub answer
 			# without a Sync nothing follows an error
 			return \%answer if $type eq 'E' && $last ne 'Z';
 		}
-		croak 'no answer' unless $select->can_read($until - time);
-		next if sysread $self->{socket}, $self->{in}, 65536, length $self->{in};
+		croak 'no answer' if $self->{timeout} && !$select->can_read($until - time);
+		next if sysread($self->{socket}, $self->{in}, 65536, length $self->{in}) // $!{EINTR};
 		$answer{ended} = 1;
 		return \%answer;
 	}
 }
 
 sub close { my ($self) = @_; close $self->{socket}; return; }
+
+# The seconds that psql takes to start. The pause keeps a loop of queries from using a whole processor.
+use constant PAUSE => 0.01;
+
+# The variables with the prefix PG that are passed on, overridden, or unknown to libpq.
+my $harmless_variable = qr/^PG(?:APPNAME|DATABASE|HOST|PORT|CONFIG|_\w+)$/;
+
+# Return whether psql would do more than send the text: split it, run its own commands, replace a
+# variable, copy data, or take options from the environment.
+sub needs_psql
+{
+	my ($statement) = @_;
+	return $statement =~ /;\s*\S|\\|(?<!:):['"{]?[A-Z]/ || $statement =~ /\b(?:COPY|LISTEN)\b/i || utf8::is_utf8($statement)
+	  || any { /^PG/ && $_ !~ $harmless_variable } keys %ENV;
+}
+
+# Run a statement in a new connection. Return what safe_psql would, and die if it fails. Return undef
+# if nothing was sent, and the caller must use psql. Notices go to the test's log.
+sub query_directly
+{
+	my ($node, $database, $statement) = @_;
+	return if needs_psql($statement);
+	sleep PAUSE;
+	my $wire = do { local $@; eval { ZkWire->new($node, database => $database, name => $ENV{PGAPPNAME} // 'psql', timeout => 0) } } // return;
+	my $answer = $wire->query($statement);
+	$wire->put('X', '');
+	$wire->transmit;
+	print "# $answer->{reports}{N}" if $answer->{reports}{N};
+	croak 'error running SQL: ' . ($answer->{reports}{E} // "the server closed the connection\n") . "in '$statement'" if $answer->{error} || $answer->{ended};
+	return join "\n", @{ $answer->{lines} };
+}
 
 1;
