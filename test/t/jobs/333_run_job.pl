@@ -116,6 +116,7 @@ sql($node, q{SELECT zk_job_unschedule('backup/nightly')});
 schedule('backup/nightly');
 is(as_scheduler('/bin/sh', '-c', $line), '0|', 'and when it runs the backup');
 is(as_scheduler(split ' ', $start), '0|', 'so is the service');
+like($block{'backup.service'}, qr/^After=[^\n]* postgresql\.service.*^KillMode=mixed$/ms, 'which stops before the server, with one signal');
 is(read_file("$directory/backups"), "$ticks[0]\n$ticks[1]\n", 'each has run one tick');
 SKIP:
 {

@@ -54,6 +54,16 @@ foreach my $i (0 .. $#planted)
 	$waiter->quit;
 }
 
+# A negative number shows that the directory's counter has wrapped.
+unless (on_etcd())
+{
+	my $name = q{planted/it's "$HOME" `id`};
+	my $path = $zk->create(lock_directory($name) . "/_c_$uuid-lock--2147483648", '', 'p');
+	my ($word) = (timed_query($node, "SELECT zk_lock_acquire(\$n\$$name\$n\$, timeout => '20 s')"))[0] =~ /54000: .* are exhausted.*zkCli\.sh delete ([^\n]*)/s;
+	is(readpipe('printf %s ' . ($word // '')), lock_directory($name), 'the hint for exhausted numbers quotes the path for the shell');
+	$zk->delete($path);
+}
+
 # A contender with the number that comes next, as a node of the ensemble has one that kept a creation
 # which no quorum took (ZOOKEEPER-1549). To plant it uses up number 0.
 SKIP:
