@@ -89,7 +89,7 @@ same(\@listed, \@required, 'rows of the table of functions');
 
 # What passes while a lock is lost: the first section, and a few more
 my ($first) = $reference =~ /^## Functions\n(.*?)^## /ms;
-my ($more) = $reference =~ /\[the lock functions\]\(#functions\), (.*?),\swith\ssimple/s or die 'what passes while a lock is lost?';
+my ($more) = $reference =~ /\[the lock functions\]\(#functions\), (.*?)\.\sTheir\sarguments/s or die 'what passes while a lock is lost?';
 my ($exempt) = slurp_file("$root/src/backend/functions.h") =~ /^#define ZKL_LOCK_FUNCTIONS\(do\) (.*?)\n\n/ms;
 same([ $first =~ /^### (zk_\w+)$/mg, $more =~ /(zk_\w+)/g ], [ map { "zk_$_" } $exempt =~ /do\(zkl_(\w+)\)/g ],
 	'functions that pass while a lock is lost');
