@@ -191,7 +191,7 @@ static char *
 describe_wait(const Wait *wait, ZklEntry *entry)
 {
 	char	   *holder = zkl_describe_holder(entry);
-	int			ahead = pg_atomic_read_u32(&entry->ahead);
+	int			ahead = (int) pg_atomic_read_u32(&entry->ahead);
 
 	if (wait->turn)
 		return psprintf("%d other clients are waiting for a lease.", ahead);
