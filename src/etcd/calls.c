@@ -19,7 +19,11 @@ on_link_event(Etcd *etcd, LinkEvent event, ZklTime now)
 	{
 		case LINK_EVENT_CONNECTED:
 			etcd->watch_retry_at = now;
+			etcd->connected_at = now;
+			/* each member has its own limits */
+			etcd->batch_max = BATCH_MAX;
 			etcd_session_connected(etcd);
+			etcd_contenders_forget_reads(etcd);
 			break;
 		case LINK_EVENT_LOGGED_IN:
 			/* a stream keeps the token that it began with */
@@ -32,6 +36,9 @@ on_link_event(Etcd *etcd, LinkEvent event, ZklTime now)
 			etcd_trouble(&etcd->reporter, ZKL_TROUBLE_WATCHES, "");
 			break;
 		case LINK_EVENT_DISCONNECTED:
+			/* the next member can pass before its connection is ready */
+			if (!etcd_check_has_passed(&etcd->conn))
+				etcd_contenders_forget_reads(etcd);
 			etcd_questions_disconnected(etcd);
 			etcd_session_disconnected(etcd, now);
 			break;
@@ -89,10 +96,10 @@ may_watch(const Etcd *etcd)
 void
 etcd_calls_advance(Etcd *etcd, ZklTime now)
 {
-	bool		withheld = etcd_choice_withholds_grants(&etcd->conn);
+	bool		had_passed = etcd_check_has_passed(&etcd->conn);
 
 	etcd_connection_advance(&etcd->conn, answer_by(etcd), now);
-	if (withheld && !etcd_choice_withholds_grants(&etcd->conn))
+	if (!had_passed && etcd_check_has_passed(&etcd->conn))
 		etcd_contenders_settle(etcd);
 	if (may_watch(etcd))
 		etcd_watch_stream_advance(etcd, now);

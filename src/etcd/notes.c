@@ -9,6 +9,11 @@
  *
  * A note's version is the key's mod_revision, which no other write will ever have.
  *
+ * A diverged member has revisions of its own, so a record that is read before the member has passed its
+ * check (connection/check.c) gets a negative version instead. A write over that version compares the
+ * value that was read. A claim, which waits for the check, therefore fails if the read was wrong. The
+ * end of a tick, which cannot wait, takes effect on every member that has the claim.
+ *
  * etcd visits every key that it counts. Only the creator of a note needs the total, so a read counts
  * only if the note does not exist, and not if a recent count is enough for its caller.
  *
@@ -27,6 +32,10 @@
 
 /* How long a count can be reused; see ZKL_QUESTION_READ_NOTE. */
 #define TOTAL_LIFETIME	ZKL_MS(10000)
+
+/* A read of a tick's record waits for the check until the connection or the query has this age. */
+#define HOLD_CONNECTION	ZKL_MS(500)
+#define HOLD_QUERY		ZKL_MS(1000)
 
 static void on_read(Etcd *etcd, Call *call, const Answer *answer, ZklTime now);
 static void on_written(Etcd *etcd, Call *call, const Answer *answer, ZklTime now);
@@ -71,6 +80,35 @@ read_txn(Etcd *etcd, const ZklQuestion *question, ZklTime now)
 	return txn;
 }
 
+/* Keep the value of an unchecked read, and return its version. No later worker knows that version. */
+static int64_t
+remember_unchecked(Etcd *etcd, const ZklNote *note)
+{
+	UncheckedRead *entry = &etcd->unchecked_reads[etcd->unchecked_next++ % UNCHECKED_READS];
+
+	entry->version = -etcd_random_id(&etcd->reporter);
+	entry->len = note->len;
+	memcpy(entry->data, note->data, note->len);
+	return entry->version;
+}
+
+/* A negative version that has left the ring matches no revision, so the caller reads again. */
+static void
+compare_version(Etcd *etcd, EtcdTxn *txn, const char *key, int64_t version)
+{
+	for (int i = 0; version < 0 && i < UNCHECKED_READS; i++)
+	{
+		const UncheckedRead *entry = &etcd->unchecked_reads[i];
+
+		if (entry->version == version)
+		{
+			etcd_compare_value(&etcd->arena, txn, key, entry->data, entry->len);
+			return;
+		}
+	}
+	etcd_compare(&etcd->arena, txn, version == 0 ? ETCD_CREATED : ETCD_MODIFIED, key, version);
+}
+
 static EtcdTxn *
 write_txn(Etcd *etcd, const ZklQuestion *question)
 {
@@ -80,8 +118,7 @@ write_txn(Etcd *etcd, const ZklQuestion *question)
 	EtcdPut    *put;
 
 	note_key(etcd, question, key);
-	etcd_compare(&etcd->arena, txn, note->version == 0 ? ETCD_CREATED : ETCD_MODIFIED, key,
-				 note->version);
+	compare_version(etcd, txn, key, note->version);
 	if (note->len == 0)
 	{
 		etcd_delete(&etcd->arena, txn, ETCD_THEN, etcd_bytes(&etcd->arena, key));
@@ -94,6 +131,31 @@ write_txn(Etcd *etcd, const ZklQuestion *question)
 	if (note->kind == ZKL_NOTE_WAITS)
 		put->lease = etcd->lease.lease.id;
 	return txn;
+}
+
+/* Is it the claim of a tick, the start of an attempt, or a change of a job? */
+static bool
+needs_check(const ZklQuestion *question)
+{
+	return question->kind == ZKL_QUESTION_WRITE_NOTE && question->note.kind != ZKL_NOTE_WAITS && !question->reports_work;
+}
+
+/*
+ * Returns until when a query of any kind waits for the member's check; 0 if it does not.
+ *
+ * A diverged member can lack the claim of a tick that is about to end. So a read of that record gives the
+ * check the time that it usually needs, but stays well within the backend's limit of 2 s.
+ */
+ZklTime
+etcd_note_held_until(const Etcd *etcd, const Asked *asked)
+{
+	const ZklQuestion *question = &asked->question;
+
+	if (etcd_check_has_passed(&etcd->conn) || etcd_check_refusal(&etcd->conn) != NULL)
+		return 0;
+	if (question->kind == ZKL_QUESTION_READ_NOTE && question->note.kind == ZKL_NOTE_TICK && !question->may_be_stale)
+		return Min(etcd->connected_at + HOLD_CONNECTION, asked->asked_at + HOLD_QUERY);
+	return needs_check(question) ? INT64_MAX : 0;
 }
 
 void
@@ -109,6 +171,11 @@ etcd_note_send(Etcd *etcd, int place, ZklTime now)
 	/* our own session's have to wait until there is one */
 	if (question->note.kind == ZKL_NOTE_WAITS && question->note.session == 0 && !etcd->began)
 		return;
+	if (needs_check(question) && etcd_check_refusal(&etcd->conn) != NULL)
+	{
+		etcd_asked_answer(etcd, place, NULL, ZKL_ANSWER_REFUSED, etcd_check_refusal(&etcd->conn));
+		return;
+	}
 	call = etcd_call_new(etcd, reads ? on_read : on_written);
 	call->place = place;
 	call->turn = ++asked->turn;
@@ -154,6 +221,8 @@ on_read(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 			note->session = asked->question.note.session != 0 ? asked->question.note.session : etcd->session;
 		note->len = (int) Min(kv->value.len, ZKL_NOTE_SIZE);
 		memcpy(note->data, kv->value.data, note->len);
+		if (note->kind != ZKL_NOTE_WAITS && !asked->question.may_be_stale && !etcd_check_has_passed(&etcd->conn))
+			note->version = remember_unchecked(etcd, note);
 	}
 	range = etcd_part_range(txn, 1);
 	if (range != NULL)
@@ -175,7 +244,8 @@ on_written(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 	if (asked == NULL || (txn = etcd_asked_txn(etcd, call, answer)) == NULL)
 		return;
 	said = new_answer(etcd, asked);
-	if (txn->succeeded && asked->question.note.len > 0)
+	if (txn->succeeded && asked->question.note.len > 0 &&
+		(said->note.kind == ZKL_NOTE_WAITS || etcd_check_has_passed(&etcd->conn)))
 		said->note.version = txn->header->revision;
 	if (asked->question.note.len == 0)
 		etcd->note_total_until[said->note.kind] = 0;

@@ -46,6 +46,7 @@ etcd_ask(Etcd *etcd, const ZklQuestion *question)
 		asked->open = true;
 		asked->begun = false;
 		asked->retry_at = 0;
+		asked->asked_at = zkl_now();
 		asked->rows = ZKL_ANSWER_ROWS;
 		asked->with_members = false;
 		asked->turn++;
@@ -62,6 +63,15 @@ etcd_withdraw(Etcd *etcd, int place)
 	etcd->asked[place].turn++;
 }
 
+/* Returns the earliest time at which a query can be sent, or INT64_MAX. */
+static ZklTime
+send_at(const Etcd *etcd, const Asked *asked)
+{
+	if (!asked->open || asked->begun)
+		return INT64_MAX;
+	return Max(asked->retry_at, etcd_note_held_until(etcd, asked));
+}
+
 /* Begin what has not begun. */
 void
 etcd_questions_send(Etcd *etcd, ZklTime now)
@@ -70,11 +80,7 @@ etcd_questions_send(Etcd *etcd, ZklTime now)
 	{
 		Asked	   *asked = &etcd->asked[i];
 
-		if (!asked->open || asked->begun || asked->retry_at > now || etcd->conn.link != LINK_CONNECTED)
-			continue;
-		/* a tick that is claimed on a diverged member alone would run again */
-		if (asked->question.kind == ZKL_QUESTION_WRITE_NOTE && asked->question.note.kind != ZKL_NOTE_WAITS &&
-			!asked->question.reports_work && etcd_choice_is_unchecked(&etcd->conn))
+		if (send_at(etcd, asked) > now || etcd->conn.link != LINK_CONNECTED)
 			continue;
 		if (asked->question.kind == ZKL_QUESTION_READ_NOTE ||
 			asked->question.kind == ZKL_QUESTION_WRITE_NOTE)
@@ -94,8 +100,8 @@ etcd_questions_next(const Etcd *etcd, ZklTime now)
 	ZklTime		at = INT64_MAX;
 
 	for (int i = 0; i < ZKL_ASKERS; i++)
-		if (etcd->asked[i].open && !etcd->asked[i].begun && etcd->asked[i].retry_at > now)
-			at = Min(at, etcd->asked[i].retry_at);
+		if (send_at(etcd, &etcd->asked[i]) > now)
+			at = Min(at, send_at(etcd, &etcd->asked[i]));
 	return at;
 }
 

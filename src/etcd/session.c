@@ -105,7 +105,6 @@ etcd_session_connected(Etcd *etcd)
 	etcd->connects++;
 	etcd->resumed = true;
 	zkl_etcd_lease_connected(&etcd->lease, etcd->conn.connection);
-	etcd_contenders_connected(etcd);
 }
 
 void

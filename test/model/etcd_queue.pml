@@ -12,6 +12,9 @@
  * time, repeatedly, or never; so an event that only causes a read is modeled as a read at any time. Any
  * deletion can rewrite another key, so a waiter does not trust the releasing server.
  *
+ * With WITH_DIVERGED, the first server can connect to a diverged member. That member lacks the other
+ * server's key, and never passes its check. The server later connects to a good member again.
+ *
  * Invariants:
  *	no_conflict		No lock is granted while a conflicting one is held under a live lease.
  *	tokens_increase	The token of an exclusive grant exceeds that of each earlier grant.
@@ -22,15 +25,15 @@
  *							zkl_etcd_queue_saw_all(), zkl_etcd_queue_deleted(), zkl_etcd_queue_unknown(),
  *							zkl_etcd_queue_fenced(), zkl_etcd_queue_vanished(), zkl_etcd_queue_settle(),
  *							zkl_etcd_queue_handed_over(), zkl_etcd_queue_succeed(), zkl_etcd_queue_leave(),
- *							count_ahead(), lose_key(), leave_if_possible()
- *	src/etcd/contenders.c	etcd_want(), etcd_let_go()
+ *							zkl_etcd_queue_forget_reads(), count_ahead(), lose_key(), leave_if_possible()
+ *	src/etcd/contenders.c	etcd_want(), etcd_let_go(), etcd_may_grant(), etcd_contenders_forget_reads()
  *	src/etcd/writes.c		add_delete(), add_look()
  *	src/etcd/watches.c		on_own()
  *	src/etcd/handover.c		etcd_handover_add(), etcd_handover_take()
  *
  * Bounds: one lock, three slots on two servers, REQUESTS requests and FAULTS faults in all.
  *
- * Assumed: etcd is linearizable, so no member has diverged; and a server's keys expire only after its
+ * Assumed: a member that has passed its check is linearizable; and a server's keys expire only after its
  * deadline, which test/unit/test_etcd_search.c checks.
  *
  * Not modeled: tries, downgrades, several writes in one transaction, a full database, orphaned keys, a new
@@ -65,6 +68,8 @@ byte	revision;
 byte	key[SLOTS];				/* the create_revision of the slot's key, or 0 */
 bool	key_reads[SLOTS];		/* the key is that of a read lock */
 bool	expired[2];				/* the server's lease */
+
+bool	at_diverged;			/* the first server uses the diverged member */
 
 /* an unanswered write that etcd can still execute */
 mtype	late = NOTHING;
@@ -106,6 +111,7 @@ hidden byte j, holders;
 #define WAITS			(me.state == QUEUED && !me.first && me.looked_at)
 #define HOLDS(j)		(queue[j].state == GRANTED && !expired[server(j)])
 #define CONFLICTS(j)	(!me.reads || !key_reads[j] && !NO_WRITER_CONFLICT)
+#define UNCHECKED		(at_diverged && server(_pid) == 0)
 #define MAY_FAIL		(faults < FAULTS)
 
 /* zkl_etcd_queue_wanted() */
@@ -152,7 +158,7 @@ inline read_queue()
 	for (j : 0 .. SLOTS - 1)
 	{
 		if
-		:: key[j] && key[j] < (me.created -> me.created : key[_pid]) && CONFLICTS(j) ->
+		:: key[j] && key[j] < (me.created -> me.created : key[_pid]) && CONFLICTS(j) && !(UNCHECKED && server(j) == 1) ->
 			me.reply_ahead++;
 			if
 			:: key[j] > me.reply_pred_created -> me.reply_pred = j; me.reply_pred_created = key[j]
@@ -229,6 +235,16 @@ inline take_look()
 			fi
 		:: else
 		fi
+	fi
+}
+
+/* zkl_etcd_queue_forget_reads(). Here a holder needs "first" only to pass it on. */
+inline forget_reads(q)
+{
+	q.first = q.first && (q.state == QUEUED -> NO_FORGET_FIRST : NO_FORGET_LEAVER);
+	if
+	:: !NO_FORGET_PRED -> q.pred = NOBODY; q.pred_created = 0; q.looked_at = 0; q.pred_is_only = false
+	:: else
 	fi
 }
 
@@ -317,8 +333,13 @@ active [SLOTS] proctype slot()
 				(neighbor.first || NO_LEAVER_FIRST) && (!neighbor.reads || NO_LEAVER_WRITES) ->
 		neighbor.first = false; become_first() }
 
-	/* The worker grants the lock, if its lease is current. */
-	:: d_step { me.state == QUEUED && me.first && IDLE && (!expired[server(_pid)] || NO_CURRENT_LEASE) -> grant() }
+	/* The worker grants the lock, if its lease is current and its member has passed: etcd_may_grant() */
+	:: d_step { me.state == QUEUED && me.first && IDLE && (!expired[server(_pid)] || NO_CURRENT_LEASE) &&
+				(!UNCHECKED || NO_MEMBER_CHECK) -> grant() }
+
+	/* The first server changes its member. No call outlives a connection. */
+	:: d_step { WITH_DIVERGED && _pid == 0 && IDLE && neighbor.under_way == NOTHING ->
+		at_diverged = !at_diverged; forget_reads(me); forget_reads(neighbor) }
 
 	/* A server's lease expires, and etcd deletes its keys. */
 	:: d_step { MAY_FAIL && _pid != 1 && !expired[server(_pid)] ->

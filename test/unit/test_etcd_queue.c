@@ -62,6 +62,49 @@ test_alone(void)
 	CHECK(q.state == ZKL_ETCD_ENDED, "and ends");
 }
 
+/* Queue a request with revision 7, whose read shows this key ahead, or none. */
+static void
+queue_behind(ZklMode mode, bool try, const ZklEtcdContender *ahead)
+{
+	begin(mode, 1, try);
+	q.looked = true;
+	zkl_etcd_queue_sent(&q, ZKL_ETCD_WANT_CREATE);
+	zkl_etcd_queue_created(&q, 7, false);
+	zkl_etcd_queue_sent(&q, ZKL_ETCD_WANT_LOOK);
+	zkl_etcd_queue_looked(&q, 7, 7, ahead, ahead != NULL);
+	zkl_etcd_queue_saw_all(&q);
+}
+
+static void
+test_forget_reads(void)
+{
+	static const ZklMode modes[] = {ZKL_MODE_EXCLUSIVE, ZKL_MODE_READ, ZKL_MODE_WRITE, ZKL_MODE_PERMIT};
+	ZklEtcdQueue holder = {0};
+
+	for (int i = 0; i < 8; i++)
+	{
+		queue_behind(modes[i / 2], i % 2, NULL);
+		zkl_etcd_queue_forget_reads(&q);
+		send_it(ZKL_ETCD_WANT_LOOK, "a request that was first reads again at the next member");
+		zkl_etcd_queue_looked(&q, 8, 7, &writer, 1);
+		CHECK(!zkl_etcd_queue_settle(&q, true), "mode %d, try %d: it respects a holder there", modes[i / 2], i % 2);
+	}
+
+	zkl_etcd_queue_adopt(&holder, ZKL_MODE_EXCLUSIVE, 0, false, true, writer.created);
+	zkl_etcd_queue_leave(&holder);
+	queue_behind(ZKL_MODE_EXCLUSIVE, false, &writer);
+	zkl_etcd_queue_forget_reads(&q);
+	CHECK(!zkl_etcd_queue_handed_over(&q, 9) && !zkl_etcd_queue_succeed(&q, &holder), "an old predecessor permits no handover");
+	queue_behind(ZKL_MODE_EXCLUSIVE, false, &writer);
+	zkl_etcd_queue_forget_reads(&holder);
+	CHECK(!zkl_etcd_queue_succeed(&q, &holder), "a turn from an earlier connection is not passed on");
+
+	begin(ZKL_MODE_READ, 0, false);
+	zkl_etcd_queue_share(&q, 7);
+	zkl_etcd_queue_forget_reads(&q);
+	CHECK(q.first, "a read lock on the key of a write lock stays first");
+}
+
 static void
 test_waiting(void)
 {
@@ -1019,6 +1062,7 @@ main(void)
 	test_alone();
 	test_waiting();
 	test_handover();
+	test_forget_reads();
 	test_unknown();
 	test_nospace();
 	test_orphans();

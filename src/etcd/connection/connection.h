@@ -6,6 +6,7 @@
  *	members.c		connects to one member at a time; requests and their responses
  *	auth.c			logins, and the token of each request
  *	choice.c		the cluster in use, and when it is chosen again
+ *	check.c			whether the member in use may grant locks
  *	standing.c		what is known of each address
  *	divergence.c	members of that cluster whose data differs
  *	survey.c		the votes of the members in zklock.hosts
@@ -152,10 +153,11 @@ typedef struct Chooser
 									 * address; 0 = it does not */
 	ZklTime		unchecked_since;	/* grants wait for the checksum of its
 									 * address; 0 = they do not */
-	ZklTime		unchecked_until;	/* the limit of that wait; 0 = the
+	ZklTime		unchecked_until;	/* T/8 of that wait end; 0 = the
 									 * connection has not served yet */
 	ZklTime		recheck_at;		/* an overlapping survey is then replaced; 0 =
 								 * the connection has its own */
+	bool		disputed;		/* see check.c */
 	bool		key_recreated;	/* as in the previous survey */
 	uint32_t	divergence_logged;	/* hash of that report; 0 = none */
 	ZklCauses	causes;
@@ -327,14 +329,16 @@ extern void etcd_choice_attach(Connection *conn);
 extern void etcd_choice_advance(Connection *conn, ZklTime now);
 extern ZklTime etcd_choice_next(const Connection *conn, ZklTime now);
 extern Verdict etcd_choice_verdict(Connection *conn);
-extern bool etcd_choice_is_unchecked(const Connection *conn);
-extern bool etcd_choice_withholds_grants(const Connection *conn);
 extern void etcd_survey_connecting(Connection *conn);
 extern void etcd_survey_soon(Connection *conn, ZklTime now);
 extern void etcd_survey_want(Connection *conn, SurveyReason reason);
 extern bool etcd_survey_is_pending(const Connection *conn);
 extern void etcd_survey_identified(Connection *conn, uint64_t cluster, ZklTime now);
 extern void etcd_survey_skip(Connection *conn);
+
+/* check.c */
+extern bool etcd_check_has_passed(const Connection *conn);
+extern const char *etcd_check_refusal(const Connection *conn);
 
 /* status.c */
 extern void etcd_status_if_due(Connection *conn, ZklTime now);

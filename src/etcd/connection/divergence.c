@@ -15,7 +15,8 @@
  * - If the checksums differ and none has a majority, no new lock is granted. Unlike a conflict of
  *	 clusters, this also stops a confirmed cluster, because it is unknown which members are right.
  * - If fewer than a majority report, and they agree, they are used. A DIVERGED address counts only
- *	 if it agrees with one that is not.
+ *	 if it agrees with one that is not. A single address does not end a disagreement, unless a majority
+ *	 has found another one DIVERGED.
  * - An address without a checksum keeps its standing. A member that is slow, down or full, or that
  *	 refuses the login, has not diverged.
  *
@@ -65,6 +66,48 @@ agreed_checksum(const Connection *conn)
 	return 0;
 }
 
+/* Returns true if the address has reported the checksum that the survey has settled on. */
+bool
+etcd_divergence_agrees(const Connection *conn, const Identity *identity)
+{
+	uint64_t	agreed = agreed_checksum(conn);
+
+	return agreed != 0 && checksum_of(&conn->chooser, identity) == agreed;
+}
+
+/* Returns true if the address's checksum differs from that of one that is not known to have diverged. */
+bool
+etcd_divergence_differs(const Connection *conn, const Identity *identity)
+{
+	const Survey *survey = conn->chooser.survey;
+	uint64_t	checksum = checksum_of(&conn->chooser, identity);
+
+	for (int k = 0; checksum != 0 && k < survey->n; k++)
+	{
+		uint64_t	other = checksum_of(&conn->chooser, &survey->identities[k]);
+
+		if (other != 0 && other != checksum && etcd_standing_of(conn->choice, survey->identities[k].address) != DIVERGED)
+			return true;
+	}
+	return false;
+}
+
+/* Can the survey end a disagreement? The silence of all other addresses does not prove one right. */
+static bool
+settles_disagreement(const Connection *conn)
+{
+	const Survey *survey = conn->chooser.survey;
+	int			agreeing = 0;
+	bool		outvoted = false;
+
+	for (int k = 0; k < survey->n; k++)
+	{
+		agreeing += etcd_divergence_agrees(conn, &survey->identities[k]);
+		outvoted |= etcd_standing_of(conn->choice, survey->identities[k].address) == DIVERGED;
+	}
+	return agreeing > 1 || (agreeing == 1 && (survey->by_checksum.firm || outvoted));
+}
+
 /* Stop or resume the grants. The caller has chosen the cluster by the survey in progress. */
 void
 etcd_divergence_decide(Connection *conn)
@@ -76,7 +119,7 @@ etcd_divergence_decide(Connection *conn)
 		choice->diverged = true;
 		choice->confirmed = false;
 	}
-	else if (agreed_checksum(conn) != 0)
+	else if (settles_disagreement(conn))
 		choice->diverged = false;
 }
 

@@ -160,6 +160,20 @@ etcd_compare(EtcdArena *arena, EtcdTxn *txn, EtcdTarget target, const char *key,
 	txn->compare[txn->n_compare++] = compare;
 }
 
+/* Require that the key exists and has this value. */
+void
+etcd_compare_value(EtcdArena *arena, EtcdTxn *txn, const char *key, const uint8_t *value, size_t len)
+{
+	Zklock__Etcd__Compare *compare;
+
+	etcd_compare(arena, txn, ETCD_MODIFIED, key, 0);
+	compare = txn->compare[txn->n_compare - 1];
+	compare->target = ZKLOCK__ETCD__COMPARE__COMPARE_TARGET__VALUE;
+	compare->target_union_case = ZKLOCK__ETCD__COMPARE__TARGET_UNION_VALUE;
+	compare->value.len = len;
+	compare->value.data = memcpy(etcd_arena_alloc(arena, len + 1), value, len);
+}
+
 /* One more operation. */
 static Zklock__Etcd__RequestOp *
 add_op(EtcdArena *arena, EtcdTxn *txn, EtcdBranch branch)

@@ -71,6 +71,7 @@ typedef enum EtcdBranch
 extern EtcdTxn *etcd_txn_new(EtcdArena *arena);
 extern void etcd_compare(EtcdArena *arena, EtcdTxn *txn, EtcdTarget target, const char *key,
 						 int64_t revision);
+extern void etcd_compare_value(EtcdArena *arena, EtcdTxn *txn, const char *key, const uint8_t *value, size_t len);
 extern EtcdTxn *etcd_nested(EtcdArena *arena, EtcdTxn *txn, EtcdBranch branch);
 extern EtcdPut *etcd_put(EtcdArena *arena, EtcdTxn *txn, EtcdBranch branch, const char *key);
 extern void etcd_delete(EtcdArena *arena, EtcdTxn *txn, EtcdBranch branch,

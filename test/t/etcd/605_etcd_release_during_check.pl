@@ -18,7 +18,7 @@ $holder->query(q{SELECT zk_job_schedule(name, '1 day', first_at => now()), zk_jo
 my $claimant = ZkTest::Session->new($node);
 $claimant->query(q{SELECT zk_lock_acquire('claimed')});
 
-# The worker moves to member 2, and the check stops at member 1. Requests then wait for T/8, or 37 s.
+# The worker moves to member 2, and the check stops at member 1. Requests then wait for minutes.
 my $second = $etcd->hosts(2) =~ s{.*/}{}r;
 $etcd->proxy(1, 'hold_at', 'create');
 $etcd->proxy(1, 'cut');
