@@ -23,10 +23,22 @@
 /* One call is sent again with another token at most this often. */
 #define LOGINS_MAX		3
 
+/*
+ * Let surveys present this token instead of the session's; NULL ends that. A restarted member has forgotten
+ * the session's token, but all members learn the token of a login that follows.
+ */
+void
+etcd_set_survey_token(Connection *conn, const char *token)
+{
+	free(conn->auth.survey_token);
+	conn->auth.survey_token = token != NULL ? strdup(token) : NULL;
+}
+
 /* Use this token from now on; NULL = none. */
 static void
 set_token(Connection *conn, const char *token)
 {
+	etcd_set_survey_token(conn, NULL);
 	free(conn->auth.token);
 	conn->auth.token = token != NULL ? strdup(token) : NULL;
 	if ((token != NULL && conn->auth.token == NULL) || !zkl_etcd_channel_set_token(conn->channel, token))

@@ -177,6 +177,7 @@ typedef enum Verdict
 typedef struct Auth
 {
 	char	   *token;			/* of Authenticate, NULL = none */
+	char	   *survey_token;	/* a newer one for surveys, or NULL */
 	bool		authenticating; /* another one is being asked for */
 	uint32_t	logins;			/* that were answered with a token, or with
 								 * "none is needed" */
@@ -320,6 +321,7 @@ extern void etcd_logged_in(Connection *conn, ZklTime now);
 extern const char *etcd_login_request(const Connection *conn, char line[ZKL_CREDENTIALS_SIZE],
 									  Zklock__Etcd__AuthenticateRequest * request);
 extern void etcd_login(Connection *conn, ZklTime now);
+extern void etcd_set_survey_token(Connection *conn, const char *token);
 extern bool etcd_login_may_help(Connection *conn, const Request *call, const Answer *answer);
 extern ZklTime etcd_login_until(const Connection *conn);
 extern bool etcd_login_is_quick(const Connection *conn);

@@ -200,9 +200,11 @@ send_login(Connection *conn, Identity *identity)
 bool
 etcd_identity_log_in(Connection *conn, Identity *identity)
 {
+	const char *token = conn->auth.survey_token != NULL ? conn->auth.survey_token : conn->auth.token;
+
 	if (conn->auth.token == NULL)
 		return false;
-	if (identity->reuses_token && zkl_etcd_channel_set_token(identity->channel, conn->auth.token))
+	if (identity->reuses_token && zkl_etcd_channel_set_token(identity->channel, token))
 		return false;
 	return etcd_login_is_quick(conn) && send_login(conn, identity);
 }
@@ -231,6 +233,8 @@ on_login(Connection *conn, Identity *identity, const ZklEtcdHeard *heard)
 		zklock__etcd__authenticate_response__unpack(&conn->arena.allocator, heard->len, heard->bytes);
 	bool		has_token = response != NULL && zkl_etcd_channel_set_token(identity->channel, response->token);
 
+	if (has_token && identity->reuses_token)
+		etcd_set_survey_token(conn, response->token);
 	if (identity->after_login == IDENTITY_IDLE)
 		identity->step = IDENTITY_IDLE;
 	else if (!has_token)
