@@ -278,6 +278,7 @@ struct ZklCoordinator
 	bool		resolving;		/* a lookup's outcome is awaited */
 	ZklTime		next_lookup;
 	ZklTime		last_lookup;
+	bool		empty_credentials_logged;
 	ZklComplaint complaint;		/* why there is no connection, in the log */
 	bool		chroot_changed; /* while no worker was there */
 	char		chroot[ZKL_CHROOT_SIZE];	/* in use; the setting's, or the

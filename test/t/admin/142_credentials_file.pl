@@ -53,6 +53,19 @@ foreach my $case (
 	ok(defined poll_until(sub { ($text = sql($node, 'SELECT trouble FROM zk_session')) =~ $pattern }), "$what: named")
 	  or diag $text;
 }
+
+# etcd verifies the credentials. ZooKeeper accepts any, so the worker warns.
+unlike(log_since($node, 0), qr/has an empty/, 'complete credentials cause no warning');
+my @incomplete = ([ 'zk:', 'password' ], [ "auth_data:\r\n  digest: zk:se:cret#1\n", 'password' ], [ ':se:cret#1', 'user name' ]);
+foreach my $i (on_etcd() ? () : 0 .. $#incomplete)
+{
+	my ($bytes, $part) = @{ $incomplete[$i] };
+	my $offset = -s $node->logfile;
+	$node->append_conf('postgresql.conf', "zklock.root = '/incomplete$i'");
+	start_with($bytes);
+	like(sql($node, q{SELECT zk_lock_acquire('x')}), qr/^\d+$/, "empty $part: works");
+	like(log_since($node, $offset), qr/WARNING: .*zklock\.credentials_file has an empty $part/, "empty $part: the log warns");
+}
 unlike(log_since($node, 0), qr/cret#1/, 'the log never shows the password');
 $node->stop;
 done_testing();
