@@ -837,8 +837,9 @@ zkl_client_open(const char *hosts, int timeout_ms, int64_t session,
 	ring_init(&client->arrived);
 	if (!note_sockets_of_others() || !read_addresses(client, hosts))
 	{
+		save_errno = errno;
 		free_client(client);
-		errno = ENOMEM;
+		errno = save_errno;
 		return NULL;
 	}
 
