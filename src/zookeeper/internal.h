@@ -4,7 +4,9 @@
  *	  What the files of this folder share: the coordinator's state, and who does what.
  *
  *	ensemble.c		the functions of coordinator.h, events, log lines
- *	session.c		connecting, the member node and its heartbeats, the session's end
+ *	connection.c	the library's handle, and its connections
+ *	session.c		the session's beginning, its saved state, and its end
+ *	heartbeats.c	the member node and its heartbeats
  *	security.c		the settings for TLS and SASL, and their failures; relay/ does the work
  *	contenders.c	slots: one queue machine for each, and the paths that concern it
  *	send.c			what the machines want, singly or in batches
@@ -143,7 +145,7 @@ typedef struct PathOfSlot
  * fails where somebody uses it.
  *
  * An ensemble that loses a deletion brings the node back, and it would block its lock until the
- * session ends. If a later heartbeat is lost too, session.c ends the session. So a deleted node is
+ * session ends. If a later heartbeat is lost too, heartbeats.c ends the session. So a deleted node is
  * a dormant suspect until the next heartbeat is acknowledged. It is looked for only if the
  * connection ends before that.
  */
@@ -266,7 +268,7 @@ struct ZklCoordinator
 	/* security.c */
 	Security	security;
 
-	/* session.c: the way there */
+	/* connection.c */
 	LinkState	link;
 	ZklClient  *client;			/* NULL if LINK_NONE */
 	char	   *addresses;		/* the newest, NULL = none yet; for a relay,
@@ -317,7 +319,7 @@ struct ZklCoordinator
 	bool		wants_credentials;	/* the servers do, by the latest reply */
 	char		server[ZKL_SERVER_SIZE];
 
-	/* session.c: the lease */
+	/* heartbeats.c: the lease */
 	ZklLease	lease;
 	ZklTime		granted_timeout;	/* by the latest handshake */
 	ZklTime		last_sent;		/* stamp of the latest heartbeat or handshake */
@@ -441,16 +443,28 @@ extern void zk_handle(Zk *zk, ZklOp *op);
 
 /* session.c */
 extern void zk_session_attach(Zk *zk, ZklTime now, bool *goes_on);
-extern void zk_session_event(Zk *zk, ZklClientEvent event, ZklTime now);
 extern void zk_session_end(Zk *zk, const char *why, bool close);
 extern void zk_session_to_end(Zk *zk, const char *why);
 extern void zk_session_chroot_changed(Zk *zk);
-extern void zk_session_log_in_again(Zk *zk, ZklTime now);
-extern void zk_connection_advance(Zk *zk, ZklTime now);
-extern void zk_heartbeat_if_due(Zk *zk, ZklTime now);
-extern void zk_lease_release_held_back(Zk *zk);
 extern ZklTime zk_patience(const Zk *zk);
 extern const char *zk_chroot_of(const char *hosts);
+extern void zk_remember_session(Zk *zk, int64_t session);
+extern void zk_begin_session(Zk *zk, int64_t session, ZklTime timeout, ZklTime now);
+extern void zk_resume_session(Zk *zk, ZklTime timeout);
+extern void zk_leave(Zk *zk);
+
+/* connection.c */
+extern void zk_connection_advance(Zk *zk, ZklTime now);
+extern void zk_session_event(Zk *zk, ZklClientEvent event, ZklTime now);
+extern void zk_session_log_in_again(Zk *zk, ZklTime now);
+extern void zk_close_client(Zk *zk);
+extern void zk_lose_client(Zk *zk);
+extern void zk_look_at_sockets(Zk *zk, ZklTime now);
+
+/* heartbeats.c */
+extern void zk_heartbeat_if_due(Zk *zk, ZklTime now);
+extern void zk_lease_release_held_back(Zk *zk);
+extern void zk_acknowledge(Zk *zk);
 
 /* security.c */
 extern bool zk_is_relayed(const Zk *zk);

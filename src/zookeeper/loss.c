@@ -4,7 +4,7 @@
  *	  What the worker does when the ensemble has lost acknowledged writes.
  *
  * An election on a faulty version, or a restore from a backup, loses the latest writes of all
- * clients. The worker notices that only by its own writes: a heartbeat is gone (session.c), or a
+ * clients. The worker notices that only by its own writes: a heartbeat is gone (heartbeats.c), or a
  * node that it has deleted is back (suspects.c).
  *
  * The node of another server's holder may be gone too. That server notices it on its next

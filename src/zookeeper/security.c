@@ -157,7 +157,7 @@ report_missing_ticket(Zk *zk, const ZklFailure *failure, ZklTime now)
 			   "zklock: could not prepare a later connection to ZooKeeper: %s", failure->text);
 }
 
-/* Report why the relay's connections have ended. session.c clears the entries when a write succeeds. */
+/* Report why the relay's connections have ended. heartbeats.c clears the entries when a write succeeds. */
 void
 zk_security_report_failures(Zk *zk, ZklTime now)
 {

@@ -25,7 +25,8 @@
  *
  * Stands for:
  *	src/zookeeper/lease.c	zkl_lease_start(), zkl_lease_connected(), zkl_lease_acked(), answered_before()
- *	src/zookeeper/session.c	zk_session_attach(), resume_session(), zk_heartbeat_if_due()
+ *	src/zookeeper/session.c	zk_session_attach(), zk_resume_session()
+ *	src/zookeeper/heartbeats.c	zk_heartbeat_if_due()
  *
  * Bounds: one session, and a T of one tick or of one and a half. Each link keeps its order. Delays,
  * pauses, heartbeats, reconnects and leader changes have no limit.
@@ -152,7 +153,7 @@ inline grant_timeout()
 	fi
 }
 
-/* resume_session(), zkl_lease_connected() */
+/* zk_resume_session(), zkl_lease_connected() */
 inline handshake_answered()
 {
 	lease_t = (NO_SMALLEST_TIMEOUT -> connection_t : min(lease_t, connection_t));

@@ -4,7 +4,7 @@
  *	  One connection of the client library, and the connection to a server that continues it.
  *
  * For a relay's thread. Only the wait for a ticket has a timeout of its own. Each wait ends when the
- * library closes its side, which session.c makes it do after a quarter of the session timeout without
+ * library closes its side, which ../connection.c makes it do after a quarter of the session timeout without
  * a response.
  *
  * Copyright (c) 2026, zklock developers

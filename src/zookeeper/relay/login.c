@@ -10,7 +10,7 @@
  *	SASL reply		xid (4), zxid (8), error (4), token (4 + its length, which is -1 for none)
  *
  * A handshake renews the session, even if the server then refuses the credentials. The library
- * therefore gets the reply at once, so that session.c counts the handshake and ends a session in
+ * therefore gets the reply at once, so that ../connection.c counts the handshake and ends a session in
  * which nothing else passes. Its requests wait in its socket until SASL has ended.
  *
  * Copyright (c) 2026, zklock developers
