@@ -17,26 +17,18 @@
  */
 #include "zookeeper/client.h"
 
-#include <dirent.h>
 #include <errno.h>
-#include <arpa/inet.h>
-#include <netinet/in.h>
-#include <netinet/tcp.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/eventfd.h>
-#include <sys/resource.h>
-#include <sys/socket.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 #include <zookeeper/zookeeper.h>
 
-#include "common/thread.h"
-#include "common/probe.h"
+#include "zookeeper/client_internal.h"
 
 _Static_assert(ZKL_RC_OK == ZOK && ZKL_RC_CONNECTIONLOSS == ZCONNECTIONLOSS &&
 			   ZKL_RC_OPERATIONTIMEOUT == ZOPERATIONTIMEOUT &&
@@ -60,27 +52,6 @@ struct ZklBatchRequests
 	char		names[ZKL_BATCH_MAX][ZKL_PATH_SIZE];
 };
 
-/* A server's address as it was given to the library. */
-typedef struct Address
-{
-	int			family;
-	unsigned char bytes[16];
-	uint16_t	port;			/* network order */
-} Address;
-
-struct ZklClient
-{
-	zhandle_t  *zh;
-	ZklRelay   *relay;			/* NULL = the library connects to the servers */
-	Address    *addresses;
-	int			naddresses;
-
-	/* protects everything below */
-	pthread_mutex_t mutex;
-	ZklOp		waiting;		/* ring head: sent, no reply yet */
-	ZklOp		arrived;		/* ring head: for zkl_client_next() */
-};
-
 /*
  * One eventfd for the life of the process, shared by the clients that follow
  * each other, so that the main loop's wait set need not change with them.
@@ -95,19 +66,7 @@ static pthread_mutex_t log_mutex = PTHREAD_MUTEX_INITIALIZER;
 static char log_lines[LOG_LINES][LOG_WIDTH];
 static unsigned log_head,
 			log_count;
-static bool log_muted;			/* see silence() */
-
-/*
- * The client that the main thread has now. The library's thread keeps the ZooKeeper session alive by
- * itself, so a thread of ours looks whether the main one still turns, see watch_over_main().
- */
-static pthread_mutex_t watched_mutex = PTHREAD_MUTEX_INITIALIZER;	/* protects the next */
-static ZklClient *watched;		/* NULL = none */
-static uint64_t turns;			/* of the main loop */
-static bool silent;				/* between silence() and speak_again() */
-static struct rlimit limit_before;	/* then */
-
-static void watch(ZklClient *client);
+static bool log_muted;			/* see silence() in watchdog.c */
 
 static void
 ring_init(ZklOp *head)
@@ -415,8 +374,9 @@ on_log(const char *message)
 	pthread_mutex_unlock(&log_mutex);
 }
 
-static void
-mute_log(bool muted)
+/* Discard the library's log lines, or keep them again. */
+void
+zk_mute_log(bool muted)
 {
 	pthread_mutex_lock(&log_mutex);
 	log_muted = muted;
@@ -469,8 +429,8 @@ free_ring(ZklOp *head)
 }
 
 /* The library's handle must be closed. */
-static void
-free_client(ZklClient *client)
+void
+zk_free_client(ZklClient *client)
 {
 	if (client->relay != NULL)
 		zkl_relay_stop(client->relay);
@@ -479,337 +439,6 @@ free_client(ZklClient *client)
 	pthread_mutex_destroy(&client->mutex);
 	free(client->addresses);
 	free(client);
-}
-
-/* ------------------------------------------------------------------------
- * Sockets
- *
- * The library does not tell its socket. It is known by three marks: it was not there
- * before the first client was (what a library that was preloaded has in the
- * postmaster is inherited, and shutdown() would act on that), nobody listens on it,
- * and it is or will be connected to an address that the library was given.
- * ------------------------------------------------------------------------
- */
-
-static pthread_mutex_t others_mutex = PTHREAD_MUTEX_INITIALIZER;
-static ino_t *others;
-static int	nothers;
-static bool others_noted;
-
-static bool
-is_socket(int fd, ino_t *inode)
-{
-	struct stat status;
-
-	if (fstat(fd, &status) != 0 || !S_ISSOCK(status.st_mode))
-		return false;
-	*inode = status.st_ino;
-	return true;
-}
-
-static bool
-is_of_others(ino_t inode)
-{
-	bool		found = false;
-
-	pthread_mutex_lock(&others_mutex);
-	for (int i = 0; i < nothers && !found; i++)
-		found = others[i] == inode;
-	pthread_mutex_unlock(&others_mutex);
-	return found;
-}
-
-/* Calls "visit" for each descriptor of this process; false when they are not to be had. */
-static bool
-visit_descriptors(void (*visit) (int fd, void *arg), void *arg)
-{
-	DIR		   *dir = opendir("/proc/self/fd");
-	struct dirent *entry;
-
-	if (dir == NULL)
-		return false;
-	while ((entry = readdir(dir)) != NULL)
-		if (entry->d_name[0] != '.' && atoi(entry->d_name) != dirfd(dir))
-			visit(atoi(entry->d_name), arg);
-	closedir(dir);
-	return true;
-}
-
-static void
-note_other(int fd, void *failed)
-{
-	ino_t		inode;
-	ino_t	   *more;
-
-	if (!is_socket(fd, &inode) || is_of_others(inode))
-		return;
-	pthread_mutex_lock(&others_mutex);
-	more = realloc(others, (nothers + 1) * sizeof(*others));
-	if (more != NULL)
-	{
-		others = more;
-		others[nothers++] = inode;
-	}
-	else
-		*(bool *) failed = true;
-	pthread_mutex_unlock(&others_mutex);
-}
-
-/* A client that closes in a thread of its own is one of the others too. */
-static bool
-note_sockets_of_others(void)
-{
-	bool		failed = false;
-
-	if (others_noted)
-		return true;
-	others_noted = visit_descriptors(note_other, &failed) && !failed;
-	return others_noted;
-}
-
-static bool
-read_addresses(ZklClient *client, const char *hosts)
-{
-	int			n = 1;
-
-	for (const char *p = hosts; *p != '\0' && *p != '/'; p++)
-		n += *p == ',';
-	client->addresses = calloc(n, sizeof(Address));
-	if (client->addresses == NULL)
-		return false;
-	for (const char *p = hosts;; p++)
-	{
-		size_t		len = strcspn(p, ",/");
-		char		text[128];
-		char	   *colon;
-		char	   *scope;
-		Address    *address = &client->addresses[client->naddresses];
-
-		if (len < sizeof(text))
-		{
-			memcpy(text, p, len);
-			text[len] = '\0';
-			colon = strrchr(text, ':');
-			if (colon != NULL)
-			{
-				*colon = '\0';
-				address->port = htons((uint16_t) atoi(colon + 1));
-				scope = strchr(text, '%');
-				if (scope != NULL)
-					*scope = '\0';
-				address->family = strchr(text, ':') != NULL ? AF_INET6 : AF_INET;
-				if (inet_pton(address->family, text, address->bytes) == 1)
-					client->naddresses++;
-			}
-		}
-		p += len;
-		if (*p != ',')
-			return true;
-	}
-}
-
-/*
- * Is the descriptor the library's connection for this client? "inode", if not NULL,
- * gets the number that no other socket has.
- */
-static bool
-is_of_client(ZklClient *client, int fd, uint64_t *inode)
-{
-	ino_t		number;
-	int			value;
-	int			family;
-	socklen_t	len = sizeof(value);
-	struct sockaddr_storage peer;
-
-	if (!is_socket(fd, &number) ||
-		getsockopt(fd, SOL_SOCKET, SO_TYPE, &value, &len) != 0 || value != SOCK_STREAM ||
-		getsockopt(fd, SOL_SOCKET, SO_ACCEPTCONN, &value, &len) != 0 || value != 0 ||
-		getsockopt(fd, SOL_SOCKET, SO_DOMAIN, &family, &len) != 0 ||
-		(family != AF_INET && family != AF_INET6))
-		return false;
-
-	/*
-	 * not getpeername(), which knows nothing before the connection is there;
-	 * and not with more room than an address takes, which this one refuses
-	 */
-	len = family == AF_INET ? sizeof(struct sockaddr_in) : sizeof(struct sockaddr_in6);
-	if (getsockopt(fd, SOL_SOCKET, SO_PEERNAME, &peer, &len) != 0 || is_of_others(number))
-		return false;
-
-	/*
-	 * A probe marks its socket before it connects, so this check must come
-	 * last.
-	 */
-	len = sizeof(value);
-	if (getsockopt(fd, SOL_SOCKET, ZKL_PROBE_SOCKET_MARK, &value, &len) == 0 && value != 0)
-		return false;
-	if (inode != NULL)
-		*inode = number;
-	for (int i = 0; i < client->naddresses && peer.ss_family == family; i++)
-	{
-		Address    *address = &client->addresses[i];
-		struct sockaddr_in *in = (struct sockaddr_in *) &peer;
-		struct sockaddr_in6 *in6 = (struct sockaddr_in6 *) &peer;
-
-		if (address->family != peer.ss_family)
-			continue;
-		if (peer.ss_family == AF_INET && in->sin_port == address->port &&
-			memcmp(&in->sin_addr, address->bytes, 4) == 0)
-			return true;
-		if (peer.ss_family == AF_INET6 && in6->sin6_port == address->port &&
-			memcmp(&in6->sin6_addr, address->bytes, 16) == 0)
-			return true;
-	}
-	return false;
-}
-
-static void
-keep_highest(int fd, void *highest)
-{
-	if (fd > *(int *) highest)
-		*(int *) highest = fd;
-}
-
-static int
-highest_descriptor(void)
-{
-	int			highest = 0;
-
-	(void) visit_descriptors(keep_highest, &highest);
-	return highest;
-}
-
-typedef struct Visit
-{
-	ZklClient  *client;
-	char	   *peer;
-	size_t		peer_size;
-	uint64_t   *inodes;
-	int			n;
-	int			max;
-} Visit;
-
-static void
-cut_socket(int fd, void *arg)
-{
-	if (is_of_client(((Visit *) arg)->client, fd, NULL))
-		shutdown(fd, SHUT_RDWR);
-}
-
-/* Nothing else makes the library give a silent connection up. */
-void
-zkl_client_kick(ZklClient *client)
-{
-	Visit		visit = {.client = client};
-
-	(void) visit_descriptors(cut_socket, &visit);
-}
-
-static void
-ask_peer(int fd, void *arg)
-{
-	Visit	   *visit = arg;
-	union
-	{
-		struct sockaddr any;
-		struct sockaddr_in in;
-		struct sockaddr_in6 in6;
-	}			peer;
-	socklen_t	len = sizeof(peer);
-	char		host[INET6_ADDRSTRLEN];
-
-	if (!is_of_client(visit->client, fd, NULL) || getpeername(fd, &peer.any, &len) != 0)
-		return;
-	if (peer.any.sa_family == AF_INET &&
-		inet_ntop(AF_INET, &peer.in.sin_addr, host, sizeof(host)) != NULL)
-		snprintf(visit->peer, visit->peer_size, "%s:%u", host, ntohs(peer.in.sin_port));
-	else if (peer.any.sa_family == AF_INET6 &&
-			 inet_ntop(AF_INET6, &peer.in6.sin6_addr, host, sizeof(host)) != NULL)
-		snprintf(visit->peer, visit->peer_size, "[%s]:%u", host, ntohs(peer.in6.sin6_port));
-}
-
-void
-zkl_client_peer(ZklClient *client, char *buf, size_t size)
-{
-	Visit		visit = {.client = client, .peer = buf, .peer_size = size};
-
-	buf[0] = '\0';
-	if (client->relay != NULL)
-		zkl_relay_server(client->relay, buf, size);
-	else
-		(void) visit_descriptors(ask_peer, &visit);
-}
-
-/* The two ends of a connection, as one of its sockets sees them. Unused bytes are zero. */
-typedef struct Ends
-{
-	struct sockaddr_storage local;
-	struct sockaddr_storage remote;
-	bool		other_is_ours;	/* the other socket belongs to this process */
-} Ends;
-
-static bool
-read_ends(int fd, Ends *ends)
-{
-	socklen_t	len = sizeof(ends->local);
-
-	memset(ends, 0, sizeof(*ends));
-	return getsockname(fd, (struct sockaddr *) &ends->local, &len) == 0 &&
-		getpeername(fd, (struct sockaddr *) &ends->remote, &len) == 0;
-}
-
-static bool
-is_same_address(const struct sockaddr_storage *a, const struct sockaddr_storage *b)
-{
-	return memcmp(a, b, sizeof(struct sockaddr_in6)) == 0;
-}
-
-static void
-find_other_end(int fd, void *arg)
-{
-	Ends	   *accepted = arg;
-	Ends		ends;
-
-	if (read_ends(fd, &ends) && is_same_address(&ends.local, &accepted->remote) && is_same_address(&ends.remote, &accepted->local))
-		accepted->other_is_ours = true;
-}
-
-/*
- * Does an accepted connection come from this process? No two established connections have the same
- * ends. One that was reset may have had them, so the state is checked last.
- */
-static bool
-comes_from_this_process(int fd)
-{
-	Ends		ends;
-	struct tcp_info info;
-	socklen_t	len = sizeof(info);
-
-	return read_ends(fd, &ends) && visit_descriptors(find_other_end, &ends) && ends.other_is_ours &&
-		getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &len) == 0 && info.tcpi_state == TCP_ESTABLISHED;
-}
-
-static void
-note_open(int fd, void *arg)
-{
-	Visit	   *visit = arg;
-	struct tcp_info info;
-	socklen_t	len = sizeof(info);
-
-	if (visit->n == visit->max || !is_of_client(visit->client, fd, &visit->inodes[visit->n]))
-		return;
-	memset(&info, 0, sizeof(info));
-	if (getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &len) == 0 && info.tcpi_state == TCP_SYN_SENT)
-		return;					/* nothing can have been sent yet */
-	visit->n++;
-}
-
-int
-zkl_client_open_sockets(ZklClient *client, uint64_t *inodes, int max)
-{
-	Visit		visit = {.client = client, .inodes = inodes, .max = max};
-
-	return visit_descriptors(note_open, &visit) ? visit.n : max;
 }
 
 int
@@ -835,10 +464,10 @@ zkl_client_open(const char *hosts, int timeout_ms, int64_t session,
 	pthread_mutex_init(&client->mutex, NULL);
 	ring_init(&client->waiting);
 	ring_init(&client->arrived);
-	if (!note_sockets_of_others() || !read_addresses(client, hosts))
+	if (!zk_note_sockets_of_others() || !zk_read_addresses(client, hosts))
 	{
 		save_errno = errno;
-		free_client(client);
+		zk_free_client(client);
 		errno = save_errno;
 		return NULL;
 	}
@@ -861,11 +490,11 @@ zkl_client_open(const char *hosts, int timeout_ms, int64_t session,
 
 	if (client->zh == NULL)
 	{
-		free_client(client);
+		zk_free_client(client);
 		errno = save_errno;
 		return NULL;
 	}
-	watch(client);
+	zk_watch_client(client);
 	return client;
 }
 
@@ -873,7 +502,7 @@ ZklClient *
 zkl_client_open_relayed(const ZklRelayTarget *target, const char *chroot, int timeout_ms,
 						int64_t session, const unsigned char password[ZKL_PASSWORD_SIZE])
 {
-	ZklRelay   *relay = zkl_relay_start(target, comes_from_this_process);
+	ZklRelay   *relay = zkl_relay_start(target, zk_comes_from_this_process);
 	char	   *hosts = relay != NULL ? zkl_relay_hosts(relay, chroot) : NULL;
 	ZklClient  *client = hosts != NULL ? zkl_client_open(hosts, timeout_ms, session, password) : NULL;
 	int			save_errno = errno;
@@ -893,217 +522,17 @@ zkl_client_next_failure(ZklClient *client, ZklFailure *failure)
 	return client->relay != NULL && zkl_relay_next_failure(client->relay, failure);
 }
 
-/* A thread that cuts the connection unless it is told within a second that
- * this is not needed any more. */
-typedef struct CloseWatchdog
-{
-	ZklClient  *client;
-	pthread_mutex_t mutex;
-	pthread_cond_t cond;
-	bool		closed;
-} CloseWatchdog;
-
-static void *
-watchdog_main(void *arg)
-{
-	CloseWatchdog *watchdog = arg;
-	struct timespec limit;
-
-	clock_gettime(CLOCK_MONOTONIC, &limit);
-	limit.tv_sec += 1;
-	pthread_mutex_lock(&watchdog->mutex);
-	while (!watchdog->closed &&
-		   pthread_cond_timedwait(&watchdog->cond, &watchdog->mutex, &limit) == 0)
-		;
-	if (!watchdog->closed)
-		zkl_client_kick(watchdog->client);
-	pthread_mutex_unlock(&watchdog->mutex);
-	return NULL;
-}
-
+/* Close the library's handle. This can block, so only watchdog.c calls it. */
 void
-zkl_client_close(ZklClient *client)
+zk_close_handle(ZklClient *client)
 {
-	CloseWatchdog watchdog = {.client = client, .mutex = PTHREAD_MUTEX_INITIALIZER};
-	pthread_condattr_t attr;
-	pthread_t	thread;
-	bool		have_thread;
-
-	pthread_mutex_lock(&watched_mutex);
-	if (watched == client)
-		watched = NULL;
-	pthread_mutex_unlock(&watched_mutex);
-
-	pthread_condattr_init(&attr);
-	pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
-	pthread_cond_init(&watchdog.cond, &attr);
-	pthread_condattr_destroy(&attr);
-	have_thread = zkl_thread_start(watchdog_main, &watchdog, &thread);
-
-	/* without it there is no bound, so the session is left to expire */
-	if (!have_thread)
-		zkl_client_kick(client);
 	zookeeper_close(client->zh);
-
-	if (have_thread)
-	{
-		pthread_mutex_lock(&watchdog.mutex);
-		watchdog.closed = true;
-		pthread_cond_signal(&watchdog.cond);
-		pthread_mutex_unlock(&watchdog.mutex);
-		pthread_join(thread, NULL);
-	}
-	pthread_cond_destroy(&watchdog.cond);
-
-	/* its threads are gone: what it did not answer, it never will */
-	free_client(client);
 }
 
-static void *
-close_main(void *arg)
-{
-	zkl_client_close(arg);
-	return NULL;
-}
-
+/* Deliver each unanswered request as lost. The handle must be closed. */
 void
-zkl_client_close_later(ZklClient *client)
+zk_fail_waiting(ZklClient *client)
 {
-	/* what it is connected by must not be taken for the next client's */
-	others_noted = false;
-	(void) note_sockets_of_others();
-	if (!zkl_thread_start(close_main, client, NULL))
-		zkl_client_close(client);
-}
-
-/*
- * Cut the connection, and keep the library from another one: as long as this process may not open
- * descriptors, its thread cannot get any. What it says of that in the log would be taken for
- * trouble. Returns whether it has none. Call it with watched_mutex, and then speak_again().
- */
-#define CUT_TRIES	500
-
-static bool
-silence(ZklClient *client)
-{
-	struct rlimit none;
-	int			highest = highest_descriptor() + 64;
-	bool		cut = false;
-
-	if (!silent)
-	{
-		if (getrlimit(RLIMIT_NOFILE, &limit_before) != 0)
-			return false;
-		none = limit_before;
-		none.rlim_cur = 3;		/* those are open; and poll() refuses more
-								 * than the limit */
-		if (setrlimit(RLIMIT_NOFILE, &none) != 0)
-			return false;
-		mute_log(true);
-		silent = true;
-	}
-	for (int i = 0; i < CUT_TRIES && !cut; i++)
-	{
-		bool		any = false;
-
-		for (int fd = 0; fd <= highest; fd++)
-			if (is_of_client(client, fd, NULL))
-			{
-				shutdown(fd, SHUT_RDWR);
-				any = true;
-			}
-		cut = !any && !zkl_client_is_connected(client);
-		if (!cut)
-			usleep(1000);
-	}
-	return cut;
-}
-
-static void
-speak_again(void)
-{
-	if (!silent)
-		return;
-	setrlimit(RLIMIT_NOFILE, &limit_before);
-	mute_log(false);
-	silent = false;
-}
-
-/*
- * A main thread that is stuck sends no heartbeats and gives no lock back: it may write to a log
- * that nobody reads any more. After T the lease is over, and the session has to be, too. These are
- * periods, and not a time, for a machine that was asleep, or a process that was stopped.
- */
-#define PERIODS_STUCK	4
-
-static void *
-watch_over_main(void *arg)
-{
-	uint64_t	seen = 0;
-	int			stuck = 0;
-	useconds_t	period = 1000000;
-
-	for (;;)
-	{
-		usleep(period);
-		pthread_mutex_lock(&watched_mutex);
-		stuck = watched != NULL && turns == seen ? stuck + 1 : 0;
-		seen = turns;
-		if (watched != NULL)
-			period = (useconds_t) zkl_client_timeout(watched) * 1000 / PERIODS_STUCK;
-		if (stuck >= PERIODS_STUCK)
-			(void) silence(watched);
-		pthread_mutex_unlock(&watched_mutex);
-	}
-	return arg;
-}
-
-/* This is the client from now on. Without the thread there is none that looks. */
-static void
-watch(ZklClient *client)
-{
-	static bool begun = false;
-
-	pthread_mutex_lock(&watched_mutex);
-	watched = client;
-	turns++;
-	pthread_mutex_unlock(&watched_mutex);
-	if (!begun)
-		begun = zkl_thread_start(watch_over_main, NULL, NULL);
-}
-
-bool
-zkl_client_turn(void)
-{
-	bool		was_silent;
-
-	pthread_mutex_lock(&watched_mutex);
-	turns++;
-	was_silent = silent;
-	speak_again();
-	pthread_mutex_unlock(&watched_mutex);
-	return was_silent;
-}
-
-/* The library sends its goodbye when it is connected at that moment, so it must not be. */
-bool
-zkl_client_drop(ZklClient *client)
-{
-	bool		cut;
-
-	pthread_mutex_lock(&watched_mutex);
-	cut = silence(client);
-	if (cut)
-	{
-		watched = NULL;
-		zookeeper_close(client->zh);
-	}
-	speak_again();
-	pthread_mutex_unlock(&watched_mutex);
-	if (!cut)
-		return false;
-
-	/* its threads are gone: what was not answered goes to the caller as lost */
 	for (ZklOp *op = client->waiting.next; op != &client->waiting; op = client->waiting.next)
 	{
 		op->rc = ZCONNECTIONLOSS;
@@ -1113,13 +542,12 @@ zkl_client_drop(ZklClient *client)
 		ring_remove(op);
 		ring_append(&client->arrived, op);
 	}
-	return true;
 }
 
 void
 zkl_client_free(ZklClient *client)
 {
-	free_client(client);
+	zk_free_client(client);
 }
 
 void

@@ -20,6 +20,7 @@
  *
  * All of it runs in the worker's main thread. What the client library's threads do is
  * in client.c; replies come from there as records (ZklOp), each with its handler.
+ * sockets.c finds the library's socket, and watchdog.c has the threads that disconnect it.
  *
  * Copyright (c) 2026, zklock developers
  *

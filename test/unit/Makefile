@@ -74,7 +74,7 @@ $(BUILD)/test_conformance: test_conformance.c $(CONFORMANCE) $(wildcard ../confo
 	$(CC) $(UNIT_CFLAGS) -I../conformance -o $@ $< $(CONFORMANCE) $(LINKED)
 
 # All of src/zookeeper but the client, whose part the test plays.
-ENSEMBLE = $(filter-out $(PARTS),$(filter-out %/client.c,$(wildcard $(SRC)/zookeeper/*.c)) $(addprefix $(SRC)/common/,events.c readfile.c slew.c) $(SRC)/tls/review.c)
+ENSEMBLE = $(filter-out $(PARTS),$(filter-out %/client.c %/sockets.c %/watchdog.c,$(wildcard $(SRC)/zookeeper/*.c)) $(addprefix $(SRC)/common/,events.c readfile.c slew.c) $(SRC)/tls/review.c)
 ENSEMBLE += $(addprefix $(SRC)/zookeeper/relay/,addresses.c connection.c login.c no_kerberos.c no_openssl.c relay.c tickets.c)
 $(BUILD)/test_ensemble: test_ensemble.c $(ENSEMBLE) $(LINKED) $(HEADERS) Makefile | $(BUILD)
 	$(CC) $(UNIT_CFLAGS) -o $@ $< $(ENSEMBLE) $(LINKED) -lpthread

@@ -3,7 +3,8 @@
  * test_ensemble.c
  *	  What src/zookeeper sends and tells, and in which order.
  *
- * All of the folder is here but client.c. The client library's part is this program's: it
+ * All of the folder is here but client.c, sockets.c and watchdog.c.
+ * The client library's part is this program's: it
  * keeps what it is given, and answers when a test says so. What a real ensemble makes of
  * it is seen by test/t.
  *

@@ -137,7 +137,7 @@ fail_by(ZklConnection *connection, ZklSide side, ZklTlsResult result)
  *
  * The library has one connection at a time, so any other that arrives meanwhile is closed.
  *
- * poll() must not get more than three descriptors, because silence() in client.c lowers the
+ * poll() must not get more than three descriptors, because silence() in watchdog.c lowers the
  * process's limit to that number.
  */
 static bool
