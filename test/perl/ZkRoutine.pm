@@ -39,6 +39,8 @@ our @SCENARIOS = (
 	{ name => 'leader moves', short => 10, run => \&move_leadership },
 	{ name => 'rolling restart', run => sub { restart($zk->followers, $zk->leader) } },
 	{ name => 'silent node', run => \&silence_during_ticks },
+	{ name => 'frozen follower', run => sub { freeze(follower_in_use()) } },
+	{ name => 'frozen leader', short => 10, run => sub { freeze((roles_of($zk))[0]) } },
 	{ name => 'nonvoter', run => sub { list_nonvoter(); reset_connections() foreach 1 .. 4 } },
 	{ name => 'member replaced', run => \&replace_member },
 	{ name => 'distant', healthy => 1, run => sub { move_away(); sleep 10 } },
@@ -59,6 +61,15 @@ our @SCENARIOS = (
 	},
 	{ name => 'idle', idle => 1, healthy => 1, run => sub { sleep 120; $workload->try_lock($_) foreach @servers } });
 
+# Returns the timing of the manual's zoo.cfg, as options of ZkEnsemble.
+sub documented_timing
+{
+	my $page = slurp_file('doc/zookeeper.md');
+	my ($tick, $init, $sync, $max) =
+	  map { $page =~ /^$_=(\d+)$/m ? $1 : croak "the manual's zoo.cfg lacks $_" } qw(tickTime initLimit syncLimit maxSessionTimeout);
+	return { tick => $tick, init_limit => $init, sync_limit => $sync, extra => { maxSessionTimeout => $max } };
+}
+
 # Start the coordinator and the servers with a session timeout in seconds, or restart the servers with another.
 sub set_up
 {
@@ -73,10 +84,13 @@ sub set_up
 	}
 	if (!$zk)
 	{
-		$zk = coordinator(nodes => 3, proxy => 1, nonvoter => 1)->start;
+		$zk = coordinator(nodes => 3, proxy => 1, nonvoter => 1, zookeeper => documented_timing())->start;
 		@listed = $zk->all;
 		$ledger = start_ledger('CREATE TABLE entry (job text, tick timestamptz)', 'log_statement = none');
-		@servers = map { zk_server($_, $zk, conf => "$setting\nlog_statement = none") } qw(a b);
+
+		# The second server has the default of zklock.server_tick_time, and so the shorter lease.
+		my %more = (a => '', b => 'zklock.server_tick_time = 0');
+		@servers = map { zk_server($_, $zk, conf => "$setting\nlog_statement = none\n$more{$_}") } qw(a b);
 		link_ledger($_, $ledger) foreach @servers;
 		sql($_, 'CREATE TABLE work ()') foreach @servers;
 	}
@@ -265,6 +279,32 @@ sub silence_during_ticks
 	return;
 }
 
+# Returns a follower, if possible one that a server uses.
+sub follower_in_use
+{
+	my (undef, @followers) = roles_of($zk);
+	return (first { @{ users_of($_) } } @followers) // $followers[0];
+}
+
+# A node's machine stops without closing a connection, and is rebooted after the outage ("A silent leader" in
+# zookeeper.md). On etcd, a write that was forwarded to that leader can hang although heartbeats are answered.
+sub freeze
+{
+	my ($node) = @_;
+	my $affected = $node == (roles_of($zk))[0] ? \@servers : users_of($node);
+	$zk->usage;
+	with_outage(
+		$affected,
+		sub {
+			$zk->freeze_node($node);
+			sql($_, q{SELECT zk_xact_lock_acquire('after_freeze')}) foreach @$affected;
+		});
+	$zk->kill_node($node);
+	$zk->start_node($node);
+	$zk->wait_for_quorum;
+	return;
+}
+
 # The end of a follower is an outage for its clients, and that of the leader for all ("Timeouts" again).
 sub stop
 {
@@ -299,8 +339,7 @@ sub move_leadership
 # The steps of "Replacing a member" in etcd.md, and of "Replacing a node" in zookeeper.md.
 sub replace_member
 {
-	my $old = first { @{ users_of($_) } } $zk->followers;
-	$old //= ($zk->followers)[0];
+	my $old = follower_in_use();
 	stop($old);
 	$zk->replace_node($old);
 	$zk->wait_for_quorum;
