@@ -158,11 +158,16 @@ what_happened(ZklTime now)
 					zkl_coordinator_name(), ago);
 }
 
+bool
+zkl_guard_may_have_committed(void)
+{
+	return zkl_guard.committed_elsewhere;
+}
+
 const char *
 zkl_doom_detail(ZklTime now)
 {
-	return psprintf("%s%s", what_happened(now), zkl_guard.committed_elsewhere ?
-					" Foreign servers may have committed their part of the transaction already." : "");
+	return psprintf("%s%s", what_happened(now), zkl_guard.committed_elsewhere ? " " ZKL_PARTIAL_COMMIT_DETAIL : "");
 }
 
 /*
@@ -172,11 +177,24 @@ zkl_doom_detail(ZklTime now)
 const char *
 zkl_doom_hint(void)
 {
+	ZklLoss		cause = zkl_guard.doom != ZKL_LOSS_NONE ? zkl_guard.doom : zkl_guard.aborted;
+	bool		lapsed = cause == ZKL_LOSS_LAPSED || cause == ZKL_LOSS_LAPSED_BEFORE || cause == ZKL_LOSS_SHORT;
+	bool		is_lost = false;
+	bool		may_be_held = false;
+
 	for (int i = 0; i < zkl_nholds; i++)
-		if (zkl_holds[i].backend_count > 0 &&
-			(zkl_holds[i].loss != ZKL_LOSS_NONE || strcmp(zkl_holds[i].name, zkl_guard.name) == 0))
-			return "Roll back, release the lock, and acquire it again before you repeat the work. To release all backend-level locks, send SELECT zk_lock_release_all() or DISCARD ALL as a separate statement.";
-	return "Roll back, and acquire the lock again before you repeat the work.";
+	{
+		if (zkl_holds[i].backend_count == 0)
+			continue;
+		is_lost |= zkl_holds[i].loss != ZKL_LOSS_NONE || strcmp(zkl_holds[i].name, zkl_guard.name) == 0;
+		may_be_held |= lapsed && zkl_holds[i].loss == ZKL_LOSS_NONE;
+	}
+	return psprintf("%s%s%s",
+					zkl_guard.committed_elsewhere ? ZKL_PARTIAL_COMMIT_HINT :
+					is_lost ? "Roll back, release the lock, and acquire it again before you repeat the work." :
+					"Roll back, and acquire the lock again before you repeat the work.",
+					may_be_held ? " If the coordinator session survives, backend-level locks stay held, and block others until you release them." : "",
+					is_lost || may_be_held ? " To release all backend-level locks, send SELECT zk_lock_release_all() or DISCARD ALL as a separate statement." : "");
 }
 
 /*

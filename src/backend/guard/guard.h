@@ -88,6 +88,15 @@ extern int64 zkl_guard_fencing_token(const char *name, bool required);
 /* Raise ZK001 for this hold. */
 pg_noreturn extern void zkl_guard_raise(const ZklHold *hold);
 
+/*
+ * For PG_CATCH. If the error with this code will reach the client as ZK001, returns the name of the lost
+ * lock, in UTF-8. Otherwise returns NULL.
+ */
+extern const char *zkl_guard_lock_of_error(int sqlerrcode);
+
+/* For PG_CATCH. Can foreign servers have committed their part of the transaction that has failed? */
+extern bool zkl_guard_may_have_committed(void);
+
 /* The signal by which the worker tells this process of a loss. Sets it up. */
 extern int	zkl_guard_signal(void);
 

@@ -30,6 +30,12 @@
 #include "common/clock.h"
 #include "shared/shmem.h"
 
+/* For a COMMIT that is refused after postgres_fdw has had its turn. */
+#define ZKL_PARTIAL_COMMIT_DETAIL \
+	"Foreign servers may have committed their part of the transaction already. The local part is rolled back."
+#define ZKL_PARTIAL_COMMIT_HINT \
+	"Check what each foreign server has committed before you acquire the lock again and continue. Repeating the transaction can repeat its remote writes."
+
 /* How far is the transaction? */
 typedef enum CommitStep
 {

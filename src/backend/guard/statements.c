@@ -156,6 +156,17 @@ begin_statement(void)
 	zkl_guard_check();
 }
 
+const char *
+zkl_guard_lock_of_error(int sqlerrcode)
+{
+	bool		ours = zkl_guard.travelling;
+
+	if (!ours && (sqlerrcode == ERRCODE_QUERY_CANCELED || zkl_guard.swallowed || zkl_guard.interrupted))
+		ours = zkl_guard.aborted != ZKL_LOSS_NONE ||
+			((zkl_guard.relying || zkl_guard.doom != ZKL_LOSS_NONE) && !zkl_still_good(0));
+	return ours ? zkl_guard.name : NULL;
+}
+
 /*
  * Layer 5: an error leaves the outermost statement. If it is the cancel that doom
  * travels as, or that the timer or the worker sent, say what it is. So it is also
@@ -166,12 +177,9 @@ static void
 convert_error(MemoryContext context)
 {
 	ErrorData  *edata;
-	bool		ours = zkl_guard.travelling;
+	bool		ours = zkl_guard_lock_of_error(geterrcode()) != NULL;
 
 	zkl_guard.travelling = false;
-	if (!ours && (geterrcode() == ERRCODE_QUERY_CANCELED || zkl_guard.swallowed || zkl_guard.interrupted))
-		ours = zkl_guard.aborted != ZKL_LOSS_NONE ||
-			((zkl_guard.relying || zkl_guard.doom != ZKL_LOSS_NONE) && !zkl_still_good(0));
 	if (!ours)
 		return;					/* somebody else's error */
 	MemoryContextSwitchTo(context);

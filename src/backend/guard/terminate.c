@@ -57,14 +57,16 @@ describe_loss(ErrorData *edata)
 		 * does
 		 */
 		if (loss == ZKL_LOSS_BROKEN)
-			edata->detail_log = psprintf("It was taken away by %s.", zkl_guard.breaker);
+			edata->detail_log = psprintf("It was taken away by %s.%s", zkl_guard.breaker,
+										 zkl_guard.committed_elsewhere ? " " ZKL_PARTIAL_COMMIT_DETAIL : "");
 	}
 	else
 	{
 		/* the signal came just as the transaction ended and dropped its holds */
 		edata->message = pstrdup("terminating connection because a zklock lock is lost");
 	}
-	edata->hint = pstrdup("Connect again, and acquire the lock again before you repeat the work.");
+	edata->hint = pstrdup(zkl_guard.committed_elsewhere ? ZKL_PARTIAL_COMMIT_HINT :
+						  "Connect again, and acquire the lock again before you repeat the work.");
 }
 
 /*

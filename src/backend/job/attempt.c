@@ -374,13 +374,14 @@ static char *
 describe_error(const ZklAttempt *attempt, const ErrorData *error)
 {
 	const ZklHold *hold = zkl_attempt_hold(attempt);
-	char	   *lock = zkl_lock_label(attempt->store.name);
+	const char *lost = zkl_guard_lock_of_error(error->sqlerrcode);
+	const char *partial = zkl_guard_may_have_committed() ? "; foreign servers may have committed their part of the transaction" : "";
 
 	if (hold != NULL && hold->loss == ZKL_LOSS_BROKEN)
-		return psprintf("ZK001: %s is lost: it was taken away by %s", lock,
-						zkl_text_for_message(zkl_shared->entries[hold->entryno].breaker));
-	if (hold != NULL && error->sqlerrcode == ERRCODE_QUERY_CANCELED && !zkl_guard_is_certain(hold))
-		return psprintf("ZK001: %s is lost", lock);
+		return psprintf("ZK001: %s is lost: it was taken away by %s%s", zkl_lock_label(hold->name),
+						zkl_text_for_message(zkl_shared->entries[hold->entryno].breaker), partial);
+	if (lost != NULL)
+		return psprintf("ZK001: %s is lost%s", zkl_lock_label(lost), partial);
 	return psprintf("%s: %s", unpack_sql_state(error->sqlerrcode), error->message != NULL ? error->message : "");
 }
 
