@@ -65,6 +65,7 @@ typedef struct ZklHold
 								 * what acknowledges it, if it succeeds */
 	bool		of_job;			/* zk_job_run runs a command under it */
 	int			job_count;		/* the part of backend_count that is the job's */
+	int64		job_tick;		/* claimed by the running attempt, or 0 */
 	int			next_of_name;	/* holds.c's index: position of another hold
 								 * with this name, or -1 */
 	int			level_bound;	/* see raise_level_bound() in holds.c */

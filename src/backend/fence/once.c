@@ -28,10 +28,31 @@
 #include "backend/fence/fence.h"
 #include "backend/fence/mark.h"
 #include "backend/functions.h"
+#include "backend/holds.h"
 
 ZKL_SQL_FUNCTION(zkl_fence_once);
 ZKL_SQL_FUNCTION(zkl_fence_once_last);
 ZKL_SQL_FUNCTION(zkl_fence_once_reset);
+
+/*
+ * Warns if this backend is attempting the job's tick that is recorded already. A job that commits in
+ * chunks then skips its remaining work. This is no error, because a correct job gets here too if it has
+ * died just after its only commit.
+ */
+static void
+warn_if_unfinished(const char *resource, TimestampTz tick)
+{
+	char		name[ZKL_NAME_MAX + 1];
+	const ZklHold *hold;
+
+	zkl_check_resource(resource, name);
+	hold = zkl_holds_find(name);
+	if (hold != NULL && hold->job_tick != 0 && hold->job_tick == tick)
+		ereport(WARNING,
+				(errmsg("zk_fence_once returns false for the unfinished tick %s of job \"%s\"", timestamptz_to_str(tick), resource),
+				 errdetail("Work that committed together with the tick is done. Work after that commit may be missing."),
+				 errhint("If the job commits in chunks, check its results, and record its progress in each chunk instead.")));
+}
 
 /* zk_fence_once(resource text, tick timestamptz, token bigint) returns boolean */
 Datum
@@ -48,7 +69,10 @@ zkl_fence_once(PG_FUNCTION_ARGS)
 	PreventCommandIfParallelMode("zk_fence_once()");
 
 	zkl_fence_present(function, resource, token);
-	PG_RETURN_BOOL(zkl_mark_advance_tick(function, resource, token, tick));
+	if (zkl_mark_advance_tick(function, resource, token, tick))
+		PG_RETURN_BOOL(true);
+	warn_if_unfinished(resource, tick);
+	PG_RETURN_BOOL(false);
 }
 
 /* zk_fence_once_last(resource text) returns timestamptz */

@@ -293,6 +293,7 @@ zkl_attempt_claim(ZklAttempt *attempt)
 		zkl_attempt_end(attempt, ZKL_ENDING_VOID, NULL);
 		return false;
 	}
+	zkl_attempt_hold(attempt)->job_tick = attempt->call.plan.tick;
 	zkl_attempt_warn_of_gap(attempt);
 	return true;
 }
@@ -321,12 +322,15 @@ zkl_attempt_warn_of_gap(const ZklAttempt *attempt)
 void
 zkl_attempt_end(ZklAttempt *attempt, ZklEnding ending, const char *error)
 {
-	const ZklHold *hold = zkl_attempt_hold(attempt);
+	ZklHold    *hold = zkl_attempt_hold(attempt);
 	ZklReport	report = {.ending = ending, .token = attempt->call.token, .now = GetCurrentTimestamp()};
 	ZklStore	store;
 
 	if (hold != NULL)
+	{
 		zkl_entry_limit_time(hold->entryno, 0, 0);
+		hold->job_tick = 0;
+	}
 	report.caller = zkl_turns_caller(attempt->call.caller);
 	report.duration = Max(zkl_now() - attempt->started_at, 1);
 	report.tick_is_over = ending == ZKL_ENDING_DONE || (attempt->call.mode == ZKL_JOB_NO_RETRY && attempt->claim != NULL);
