@@ -15,6 +15,9 @@
  * triggers and the queries of holdable cursors, which can catch errors too. It precedes the remote
  * COMMIT, because callbacks run in reverse order and postgres_fdw has registered first.
  *
+ * postgres_fdw commits its remote transactions one by one. If there are several targets, each is checked
+ * even without a caught error, so that a connection that has ended stops the commit of the others.
+ *
  * Copyright (c) 2026, zklock developers
  *
  *-------------------------------------------------------------------------
@@ -23,9 +26,11 @@
 
 #include "access/xact.h"
 #include "executor/spi.h"
+#include "foreign/foreign.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/snapmgr.h"
+#include "utils/syscache.h"
 #include "utils/timestamp.h"
 
 #include "backend/args.h"
@@ -46,6 +51,7 @@ typedef struct Presentation
 	TimestampTz tick;			/* taken with it, or DT_NOBEGIN */
 	SubTransactionId subtransaction;
 	uint64		rollbacks;		/* the counter's value at that time */
+	bool		must_probe;		/* check it even without a caught error */
 } Presentation;
 
 static List *presentations = NIL;	/* oldest first, in TopTransactionContext */
@@ -71,7 +77,7 @@ has_tick(const Presentation *presentation)
 static void
 confirm(const Presentation *presentation)
 {
-	bool		kept = presentation->rollbacks == rollbacks ||
+	bool		kept = (presentation->rollbacks == rollbacks && !presentation->must_probe) ||
 		zkl_target_present_again(presentation->target, presentation->resource, presentation->token);
 
 	if (presentation->tick != DT_NOBEGIN && !(kept && has_tick(presentation)))
@@ -123,6 +129,42 @@ confirm_as_presenter(const Presentation *presentation)
 	SetUserIdAndSecContext(user, security);
 }
 
+/*
+ * Returns the user mapping, which identifies the remote transaction. Returns InvalidOid if this
+ * transaction has dropped the mapping or the foreign table.
+ */
+static Oid
+mapping_of(const Presentation *presentation)
+{
+	Oid			server;
+
+	if (!SearchSysCacheExists1(FOREIGNTABLEREL, ObjectIdGetDatum(presentation->target)))
+		return InvalidOid;
+	server = GetForeignTable(presentation->target)->serverid;
+	if (!SearchSysCacheExists2(USERMAPPINGUSERSERVER, ObjectIdGetDatum(presentation->user), ObjectIdGetDatum(server)) &&
+		!SearchSysCacheExists2(USERMAPPINGUSERSERVER, ObjectIdGetDatum(InvalidOid), ObjectIdGetDatum(server)))
+		return InvalidOid;
+	return GetUserMapping(presentation->user, server)->umid;
+}
+
+/* If there are several remote transactions, chooses the latest presentation of each for a check. */
+static void
+choose_probes(const List *pending)
+{
+	List	   *mappings = NIL;
+
+	for (int i = list_length(pending) - 1; i >= 0; i--)
+	{
+		Presentation *presentation = list_nth(pending, i);
+		Oid			mapping = mapping_of(presentation);
+
+		presentation->must_probe = OidIsValid(mapping) && !list_member_oid(mappings, mapping);
+		mappings = list_append_unique_oid(mappings, mapping);
+	}
+	if (list_length(mappings) == 1)
+		((Presentation *) llast(pending))->must_probe = false;
+}
+
 static void
 on_xact(XactEvent event, void *arg)
 {
@@ -133,11 +175,13 @@ on_xact(XactEvent event, void *arg)
 	presentations = NIL;
 	if (event != XACT_EVENT_PRE_COMMIT)
 		return;
+	if (list_length(pending) > 1)
+		choose_probes(pending);
 	foreach(cell, pending)
 	{
 		const Presentation *presentation = lfirst(cell);
 
-		if (presentation->tick != DT_NOBEGIN || presentation->rollbacks != rollbacks)
+		if (presentation->tick != DT_NOBEGIN || presentation->rollbacks != rollbacks || presentation->must_probe)
 			confirm_as_presenter(presentation);
 	}
 }
@@ -158,7 +202,7 @@ zkl_present_confirm_at_commit(Oid target, const char *resource, int64 token, Tim
 {
 	static bool registered = false;
 	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
-	Presentation *presentation = palloc(sizeof(Presentation));
+	Presentation *presentation = palloc0(sizeof(Presentation));
 
 	if (!registered)
 	{

@@ -323,7 +323,7 @@ zkl_target_refuse_other_writes(Oid target, const char *job)
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				 errmsg("job \"%s\" writes to %s, which is not in its target", job, qualified_name(relation)),
 				 errdetail("That write would not commit together with the tick."),
-				 errhint("Write only to the target and to temporary tables, or run the job without a target.")));
+				 errhint("Write only to the target and to temporary tables. Use a separate job for each destination database.")));
 	if (zkl_target_connections(target) > 1)
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
