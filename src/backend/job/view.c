@@ -4,7 +4,7 @@
  *	  The view zk_jobs.
  *
  * The backend lists the job records page by page. It makes further queries only for a job whose
- * latest attempt has not reported its end. The result is no snapshot.
+ * latest attempt has not reported its end, or whose tick is overdue. The result is no snapshot.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -12,9 +12,14 @@
  */
 #include "postgres.h"
 
+#include "catalog/pg_proc.h"
+#include "catalog/pg_type.h"
 #include "funcapi.h"
 #include "miscadmin.h"
+#include "utils/builtins.h"
+#include "utils/lsyscache.h"
 #include "utils/memutils.h"
+#include "utils/syscache.h"
 #include "utils/timestamp.h"
 
 #include "backend/functions.h"
@@ -50,6 +55,45 @@ check_attempt(ZklStore *store)
 		if (record->token == token)
 			zkl_status_abandon(record);
 	}
+}
+
+/* May the current user call zk_lock_queue? It is in the schema of the running function. */
+static bool
+may_see_holders(FunctionCallInfo fcinfo)
+{
+	Oid			argument = TEXTOID;
+	Oid			function = GetSysCacheOid3(PROCNAMEARGSNSP, Anum_pg_proc_oid, CStringGetDatum("zk_lock_queue"),
+										   PointerGetDatum(buildoidvector(&argument, 1)),
+										   ObjectIdGetDatum(get_func_namespace(fcinfo->flinfo->fn_oid)));
+
+	return OidIsValid(function) &&
+		DatumGetBool(DirectFunctionCall2(has_function_privilege_id, ObjectIdGetDatum(function), CStringGetTextDatum("EXECUTE")));
+}
+
+/* Returns the recorded error, followed by the holder of the job's lock if there is one. */
+static const char *
+error_with_holder(FunctionCallInfo fcinfo, const ZklStore *store)
+{
+	ZklQuestion question = {.kind = ZKL_QUESTION_QUEUE};
+	const char *error = store->record.error;
+	ZklDesk    *queue;
+
+	strlcpy(question.name, store->name, sizeof(question.name));
+	queue = zkl_inquire(&question, true, ZKL_STORE_TIMEOUT_MS);
+	for (int i = 0; queue->result == ZKL_ANSWER_OK && i < queue->nrows; i++)
+	{
+		const ZklNodeData *holder = &queue->rows[i].data;
+
+		/* A contender without a token has left since the queue was listed. */
+		if (queue->rows[i].token == 0)
+			continue;
+		error = psprintf("%s%sthe job's lock is now held by %s", error, error[0] != '\0' ? "; " : "",
+						 holder->pid > 0 && may_see_holders(fcinfo) ?
+						 psprintf("server \"%s\", process %d", holder->server, holder->pid) : "another client");
+		break;
+	}
+	pfree(queue);
+	return error;
 }
 
 static void
@@ -89,7 +133,7 @@ put_job(FunctionCallInfo fcinfo, ZklStore *store)
 	zkl_row_put_instant(&row, record->started_at);
 	put_duration(&row, record->duration);
 	zkl_row_put(&row, Int32GetDatum((int32) Min(record->failures, PG_INT32_MAX)));
-	zkl_row_put_text(&row, state.reason != NULL ? state.reason : record->error);
+	zkl_row_put_text(&row, state.reason != NULL ? state.reason : state.stalled ? error_with_holder(fcinfo, store) : record->error);
 	zkl_row_put_instant(&row, state.reason != NULL ? DT_NOBEGIN : record->error_at);
 	zkl_row_put_text(&row, record->schedule);
 	zkl_row_put_text(&row, record->zone);

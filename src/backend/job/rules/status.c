@@ -341,11 +341,12 @@ is_overdue(const ZklRecord *record, const ZklCalendar *calendar, int64_t now)
 ZklJobState
 zkl_status_state(const ZklRecord *record, const ZklCalendar *calendar, int64_t now)
 {
-	ZklJobState state = {"failing", "the job record is invalid; remove it with zk_job_unschedule"};
+	ZklJobState state = {.name = "failing", .reason = "the job record is invalid; remove it with zk_job_unschedule"};
 
 	if (record == NULL)
 		return state;
 	state.reason = find_obstacle(record, calendar, now);
+	state.stalled = calendar != NULL && state.reason == NULL && !record->paused && !record->unreported && is_overdue(record, calendar, now);
 	if (!zkl_record_is_scheduled(record))
 		state.name = "";
 	else if (record->paused)

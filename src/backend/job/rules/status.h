@@ -53,6 +53,7 @@ typedef struct ZklJobState
 {
 	const char *name;			/* "" without a schedule */
 	const char *reason;			/* NULL unless it replaces the recorded error */
+	bool		stalled;		/* a tick is overdue, and could start */
 } ZklJobState;
 
 /* Counts an unreported attempt as failed. The caller knows that its lock is gone. */
