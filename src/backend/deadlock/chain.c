@@ -6,6 +6,9 @@
  * Follows what servers tell each other to find deadlocks (common/waits.h), for people. The steps are
  * read one after the other, so they need not have been there together.
  *
+ * Servers publish only waits that lead to a lock of zklock. Other waits are read from the lock table, and
+ * so are shown only for the processes of this server.
+ *
  * Copyright (c) 2026, zklock developers
  *
  *-------------------------------------------------------------------------
@@ -67,10 +70,16 @@ read_notes(int64 session, ZklWaits *waits)
 	return whole;
 }
 
+static bool
+is_own(int64 session)
+{
+	return session == (int64) pg_atomic_read_u64(&zkl_shared->health.session);
+}
+
 static void
 read_told(int64 session, ZklWaits *waits)
 {
-	bool		own = session == (int64) pg_atomic_read_u64(&zkl_shared->health.session);
+	bool		own = is_own(session);
 
 	zkl_waits_init(waits, zkl_look_resize);
 	for (int i = 0; i < READ_TRIES; i++)
@@ -99,6 +108,23 @@ find_holder(const ZklWaiter *waiter, ZklContenderRow *holder)
 	return found;
 }
 
+static void
+append_wait(StringInfo chain, const ZklWait *wait, int blocker)
+{
+	appendStringInfo(chain, "%sProcess %d waits for %s; blocked by %s.", chain->len > 0 ? " " : "", wait->pid,
+					 zkl_look_describe(wait), blocker != 0 ? psprintf("process %d", blocker) : "a prepared transaction");
+}
+
+static void
+append_local_waits(StringInfo chain, int pid)
+{
+	ZklWait		path[STEPS_MAX];
+	int			n = zkl_look_local_waits(pid, path, STEPS_MAX);
+
+	for (int i = 0; i < n; i++)
+		append_wait(chain, &path[i], path[i].next);
+}
+
 /* Follow the process through its server; returns the request at the end of that, or NULL. */
 static const ZklWaiter *
 follow(StringInfo chain, const ZklWaits *waits, int pid)
@@ -110,9 +136,7 @@ follow(StringInfo chain, const ZklWaits *waits, int pid)
 
 		if (waiter != NULL || i == waits->nwaits || waits->waits[i].pid != pid)
 			return waiter;
-		appendStringInfo(chain, "%sProcess %d waits for %s; blocked by process %d.",
-						 chain->len > 0 ? " " : "", pid, zkl_look_describe(&waits->waits[i]),
-						 zkl_waits_next(waits, &waits->waits[i]));
+		append_wait(chain, &waits->waits[i], zkl_waits_next(waits, &waits->waits[i]));
 		pid = zkl_waits_next(waits, &waits->waits[i]);
 	}
 	return NULL;
@@ -140,11 +164,16 @@ zkl_lock_chain(PG_FUNCTION_ARGS)
 	{
 		const ZklWaiter *waiter;
 		ZklWaits	waits;
+		int			length = chain.len;
 
 		read_told(holder->session, &waits);
 		waiter = follow(&chain, &waits, holder->data.pid);
 		if (waiter == NULL || !find_holder(waiter, holder))
+		{
+			if (chain.len == length && is_own(holder->session))
+				append_local_waits(&chain, holder->data.pid);
 			break;
+		}
 		appendStringInfo(&chain, "%sProcess %d waits for %s (%s); blocked by process %d of server \"%s\".",
 						 chain.len > 0 ? " " : "", waiter->pid, zkl_lock_label(waiter->name),
 						 zkl_mode_name(waiter->mode), holder->data.pid,

@@ -43,6 +43,9 @@
 /* For how long zk_waits() tries to look, ms. */
 #define LOOK_TIMEOUT_MS		2000
 
+/* How often zkl_look_local_waits() tries to read the lock table, 1 ms apart. */
+#define LOCAL_TRIES			20
+
 ZKL_SQL_FUNCTION(zkl_waits_view);
 
 /* ------------------------------------------------------------------------
@@ -439,6 +442,85 @@ zkl_look(ZklWaits *waits)
 	}
 	forget_picture(&picture);
 	return done;
+}
+
+/* ------------------------------------------------------------------------
+ * The waits of one process
+ * ------------------------------------------------------------------------
+ */
+
+/* Returns a process that blocks the waiter at this position of the picture's queue, or 0. */
+static int
+blocker_of(const Picture *picture, const Awaited *lock, int position)
+{
+	const ZklQueued *waiter = &picture->queue[position];
+	LOCKMASK	conflicts = GetLockTagsMethodTable(&lock->tag)->conflictTab[waiter->mode];
+	int			end = lock + 1 == picture->locks + picture->nlocks ? picture->nheld : lock[1].held;
+
+	for (int i = lock->held; i < end; i++)
+		if (picture->held[i].vertex != waiter->vertex && (picture->held[i].modes & conflicts) != 0)
+			return picture->pids[picture->held[i].vertex];
+	for (int i = lock->queue; i < position; i++)
+		if (picture->queue[i].vertex != waiter->vertex && (LOCKBIT_ON(picture->queue[i].mode) & conflicts) != 0)
+			return picture->pids[picture->queue[i].vertex];
+	return 0;
+}
+
+/* Returns false if the process does not wait. "snapshots" has the waits for a safe snapshot. */
+static bool
+find_wait(const Picture *picture, const ZklGraph *snapshots, int pid, ZklWait *wait)
+{
+	memset(wait, 0, sizeof(*wait));
+	wait->pid = pid;
+	for (int i = 0; i < picture->nqueue; i++)
+	{
+		const Awaited *lock = &picture->locks[picture->nlocks - 1];
+
+		if (picture->pids[picture->queue[i].vertex] != pid)
+			continue;
+		while (lock->queue > i)
+			lock--;
+		wait->tag = tag_of(&lock->tag);
+		wait->mode = picture->queue[i].mode;
+		wait->next = blocker_of(picture, lock, i);
+		return true;
+	}
+	for (int i = 0; !snapshots->failed && i < snapshots->narrows; i++)
+		if (picture->pids[snapshots->arrows[i].from] == pid)
+			wait->next = picture->pids[snapshots->arrows[i].to];
+	return wait->next != 0;
+}
+
+int
+zkl_look_local_waits(int pid, ZklWait *path, int max)
+{
+	static uint32 wait_event = 0;
+	Picture		picture = {0};
+	ZklGraph	snapshots;
+	int			n = 0;
+
+	for (int tries = 1; !take_picture(&picture); tries++)
+	{
+		forget_picture(&picture);
+		memset(&picture, 0, sizeof(picture));
+		if (tries == LOCAL_TRIES)
+			return 0;
+		zkl_sleep(1, &wait_event, "ZklockView");
+	}
+	zkl_graph_init(&snapshots, zkl_look_resize);
+	add_deferred(&snapshots, &picture);
+	while (n < max && pid != 0 && find_wait(&picture, &snapshots, pid, &path[n]))
+	{
+		pid = path[n++].next;
+
+		/* A deadlock that PostgreSQL has not resolved yet is shown once. */
+		for (int i = 0; i < n; i++)
+			if (path[i].pid == pid)
+				pid = 0;
+	}
+	zkl_graph_free(&snapshots);
+	forget_picture(&picture);
+	return n;
 }
 
 /* ------------------------------------------------------------------------

@@ -18,6 +18,13 @@
  */
 extern bool zkl_look(ZklWaits *waits);
 
+/*
+ * Follows the waits of a process inside PostgreSQL, whether or not they lead to a lock of zklock. Stores
+ * up to "max" of them, and returns their number, or 0 if the lock table stays busy. "next" is one of the
+ * blockers, or 0 for a prepared transaction.
+ */
+extern int	zkl_look_local_waits(int pid, ZklWait *path, int max);
+
 /* What the process waits for: "ShareLock on transaction 742". palloc'd. */
 extern char *zkl_look_describe(const ZklWait *wait);
 
