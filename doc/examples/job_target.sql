@@ -27,6 +27,9 @@ CREATE EXTENSION IF NOT EXISTS zklock;
 \endif
 SELECT zk_grant('billing', 'fence');
 
+-- Monitoring reads the last ticks from the view zk_fence_remote.
+GRANT USAGE ON SCHEMA zk TO pg_monitor;
+
 -- Let later sessions find those objects without the schema's name.
 ALTER DATABASE accounts SET search_path = "$user", public, zk;
 

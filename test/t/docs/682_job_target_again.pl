@@ -41,5 +41,10 @@ is(as_billing(q{BEGIN; SELECT zk_fence_check('billing/nightly', 5); INSERT INTO 
 is($status, 0, 'a third run succeeds') or diag $errors;
 is(sql($node, 'SELECT token, amount FROM zk_fence, entry', 'accounts'), '5|1', 'and keeps the mark and the rows');
 like(as_billing('INSERT INTO entry VALUES (current_date, 2)'), qr/no fencing token/, 'and the guard');
+
+sql($node, 'CREATE ROLE watcher LOGIN IN ROLE pg_monitor');
+sql($node, q{SELECT zk_fence_once('billing/nightly', now(), 5)}, 'accounts');
+my ($metrics) = slurp_file('doc/examples/postgres_exporter_target.yml') =~ /query: \|\n(.*?)metrics:/s;
+like($node->safe_psql('accounts', $metrics, extra_params => [ '-U', 'watcher' ]), qr{^billing/nightly\|}, "pg_monitor can run the exporter's query");
 $node->stop;
 done_testing();
