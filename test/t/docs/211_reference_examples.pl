@@ -53,7 +53,7 @@ my $held = q{SELECT (SELECT string_agg(mode, ',') FROM pg_locks WHERE locktype =
 foreach my $call (sort grep { !/unlock/ } keys %equivalent)
 {
 	my $shared = $call =~ /_shared/ ? '_shared' : '';
-	my $modes = $shared ? 'ShareLock|read' : 'ExclusiveLock|exclusive';
+	my $modes = $shared ? 'ShareLock|read' : 'ExclusiveLock|write';
 	foreach my $unlock ($call =~ /xact/ ? '' : ("pg_advisory_unlock$shared(42)", 'pg_advisory_unlock_all()'))
 	{
 		like($session->query("BEGIN; SELECT $call, $equivalent{$call}"), $call =~ /try/ ? qr/^t\|t$/ : qr/^\|\d+$/, "$call: both calls succeed");
@@ -62,6 +62,13 @@ foreach my $call (sort grep { !/unlock/ } keys %equivalent)
 		like($session->query("SELECT $unlock, $equivalent{$unlock}"), qr/^(?:t\|t|\|1)$/, "$call: $unlock releases both") if $unlock;
 		poll_until(sub { $session->query('SELECT count(*) FROM zk_locks') eq '0' }) // die 'a lock is not released';
 	}
+}
+
+foreach my $call (sort grep { !/unlock|shared/ } keys %equivalent)
+{
+	like($session->query("BEGIN; SELECT $equivalent{$call}; SELECT $equivalent{'pg_advisory_xact_lock_shared(42)'}; COMMIT; DISCARD ALL"),
+		qr/\A(?:t|\d+)\n\d+\z/, "$call: its holder can take the shared lock too");
+	poll_until(sub { $session->query('SELECT count(*) FROM zk_locks') eq '0' }) // die 'a lock is not released';
 }
 
 $session->quit;
