@@ -13,8 +13,15 @@
  * added tick	a tick that zk_job_add_tick has made outside the schedule. A job has at most one.
  * foreign tick	a tick that has started, and that the current schedule lacks. It was added, or belongs
  *				to an earlier schedule. As the latest tick, it stops the job unless the skip covers it.
- * progress		the latest finished tick. In mode "target" the target has it. In the other modes the
- *				tick record has it (common/ticks.h). Neither knows the ticks of the other.
+ * target		the database that receives a job's writes through postgres_fdw, and records each tick
+ *				in the same transaction. Only a job in mode "target" has one.
+ * tick record	the coordinator's record of the ticks of a job without a target (common/ticks.h).
+ * mode			when and where a tick is recorded as over. "retry": in the tick record, after the work.
+ *				"no retry": in the tick record, before the work. "target": in the target, with the work.
+ * progress		the latest tick that is over. In mode "no retry" it has started, and may have failed. In
+ *				the other modes it has finished. Target and tick record do not know each other's ticks.
+ * reset		an operator's change of the progress, with zk_tick_reset or, in a target, with
+ *				zk_fence_once_reset. It does not write the job record.
  * caller		a server or client that asks for a tick; see call.h and turns.h.
  * attempt		one start of a tick, under the job's lock; see status.h.
  * claim		the step with which an attempt without a target puts its tick into the tick record.
@@ -22,6 +29,8 @@
  * change		a request of an operator; see change.h.
  * skip			the instant skipped_to. No tick of the schedule up to that instant starts.
  * floor		the latest tick that started in an earlier mode, if the progress does not show it.
+ *				Suppose that 10:00 runs in mode "target", and the mode then becomes "retry". The tick
+ *				record lacks 10:00, so the floor is 10:00. Undoing a skip does not open that tick.
  *
  * AN EXAMPLE
  *
