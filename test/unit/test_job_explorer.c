@@ -462,6 +462,7 @@ static struct
 	char		start[64];		/* the job's first settings */
 	Step		path[MAX_DEPTH + lengthof(openings[0])];
 	bool		broken[RULES];
+	Rule		awaited;		/* the search stops when this is broken */
 	long		states;
 
 	/*
@@ -541,7 +542,7 @@ explore(const World *w, int taken, int left)
 		return;
 
 	sim_view(w, &before);
-	for (Step step = 0; step < STEPS; step++)
+	for (Step step = 0; step < STEPS && !search.broken[search.awaited]; step++)
 	{
 		World		next;
 
@@ -585,6 +586,7 @@ main(int argc, char **argv)
 		fprintf(stderr, "usage: test_job_explorer [DEPTH [RULE]], with a depth from 1 to %d and a rule from 1 to %d\n", MAX_DEPTH, RULES - 1);
 		return 2;
 	}
+	search.awaited = (Rule) awaited;
 	for (int depth = 1; depth <= max_depth && !search.broken[awaited]; depth++)
 	{
 		for (ZklJobMode mode = ZKL_JOB_RETRY; mode < ZKL_JOB_MODES; mode++)

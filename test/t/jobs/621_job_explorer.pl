@@ -1,7 +1,5 @@
-# The explorer of test/unit searches one step deeper than in the gate. It must also notice each of
-# these faults when that is put into a copy of the rules.
-#
-# EXPLORER_DEPTH (default 5) is the depth. Each further step takes ten times the time and the memory.
+# The explorer of test/unit must notice each of these faults when that is put into a copy of the rules.
+# 819_job_explorer_deep searches the correct rules one step deeper than the gate does.
 #
 # Either coordinator will do.
 
@@ -67,11 +65,5 @@ foreach my $name (sort keys %faults)
 	ok(defined $broken, "the gate's depth finds: $name");
 	note map { s/^# //mgr } $output =~ /^(# broken: \Q$broken\E\n(?:#   .*\n)+)/m if defined $broken;
 }
-
-my $depth = $ENV{EXPLORER_DEPTH} // 5;
-my $output = explore(\%objects, $depth);
-like($output, qr/^# depth $depth: \d+ states.*^1\.\.\d+$/ms, "the search reaches depth $depth");
-unlike($output, qr/^not ok/m, 'and no sequence breaks a rule');
-note $output =~ /^# (depth $depth.*)$/m;
 
 done_testing();
