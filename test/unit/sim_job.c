@@ -99,8 +99,8 @@ last_over(const World *w)
 	return w->tick_record.has_over ? w->tick_record.over : NONE;
 }
 
-static int64_t
-last_claimed(const World *w)
+int64_t
+sim_last_claimed(const World *w)
 {
 	return w->tick_record.has_unfinished ? w->tick_record.unfinished : last_over(w);
 }
@@ -144,7 +144,7 @@ read_facts(World *w, ZklCall *call)
 	progress->unfinished = !call->has_target && w->tick_record.has_unfinished ? w->tick_record.unfinished : NONE;
 	call->row = w->is.target_row;
 	if (zkl_call_needs_claimed(call, &w->record))
-		call->claimed = last_claimed(w);
+		call->claimed = sim_last_claimed(w);
 	w->seen.read_progress = true;
 }
 
@@ -272,11 +272,21 @@ claim(World *w)
 		sim_end(w, FAILS);
 		return;
 	}
+	if (!call->has_target)
+	{
+		zkl_ticks_claim(&w->tick_record, tick->at, retry, 0, "");
+		if (!zkl_call_after_claim(call, &w->record))
+		{
+			w->is.phase = PHASE_NONE;
+			w->is.orphan = false;
+			return;
+		}
+		w->is.orphan = w->record.token != call->token;
+	}
 	w->is.phase = PHASE_WORKING;
 	w->seen.repeated |= tick->over && !tick->forgotten;
 	if (call->has_target)
 		return;
-	zkl_ticks_claim(&w->tick_record, tick->at, retry, 0, "");
 	warn_of_gap(w);
 	tick->over |= !retry;
 	tick->owed &= retry;
@@ -381,9 +391,8 @@ read_for_change(const World *w, Operation *op)
 	op->change.exists = w->is.exists || w->record.token != 0;
 	op->change.calendar = w->is.exists ? &op->calendar : NULL;
 	op->change.attempt_runs = attempt_runs(w);
-	op->change.lock_is_taken = w->is.phase != PHASE_NONE;
 	op->change.last = last_over(w);
-	op->change.claimed = last_claimed(w);
+	op->change.claimed = sim_last_claimed(w);
 	op->change.now = w->is.now;
 	return &op->change;
 }
@@ -413,8 +422,8 @@ sim_settings(const World *w)
 }
 
 /* An unchanged call decides nothing, so there is no second pass. */
-void
-sim_schedule(World *w, Settings settings)
+static void
+schedule(World *w, Settings settings, bool meets_claim)
 {
 	ZklRecord	record = w->record;
 	ZklDefinition definition = {.old = &w->record, .has_first_at = settings.first_at != NONE, .transaction_start = settings.transaction_start};
@@ -431,6 +440,15 @@ sim_schedule(World *w, Settings settings)
 	definition.calendar = sim_calendar(&record);
 	if (zkl_change_schedule(read_for_change(w, &op), &record, &definition) != ZKL_CHANGE_OK)
 		return;
+	if (meets_claim)
+	{
+		uint64_t	as_read = sim_hash_record(&w->record);
+
+		/* After a conflict, the next pass is a step of its own. */
+		claim(w);
+		if (sim_hash_record(&w->record) != as_read)
+			return;
+	}
 	w->is.loss_untold &= record.mode == ZKL_JOB_TARGET;
 	if (record.mode == ZKL_JOB_NO_RETRY)
 		w->is.limited = NONE;
@@ -441,6 +459,21 @@ sim_schedule(World *w, Settings settings)
 	w->is.mode = record.mode;
 	w->record = record;
 	(void) end_pass(w, &op);
+}
+
+void
+sim_schedule(World *w, Settings settings)
+{
+	schedule(w, settings, false);
+}
+
+bool
+sim_schedule_during_claim(World *w, Settings settings)
+{
+	if (w->is.phase != PHASE_RECORDED)
+		return false;
+	schedule(w, settings, true);
+	return true;
 }
 
 /* Afterwards only the target knows its ticks, and the last tick need not be in the next schedule. */
@@ -522,7 +555,7 @@ sim_repair_marks(World *w)
 static bool
 is_recorded_for_target(const World *w, int64_t at)
 {
-	return w->record.mode == ZKL_JOB_TARGET && w->record.last_tick >= at && w->record.last_tick > last_claimed(w);
+	return w->record.mode == ZKL_JOB_TARGET && w->record.last_tick >= at && w->record.last_tick > sim_last_claimed(w);
 }
 
 /* The target loses its last tick with its work, which ends a transaction that is open there. */
@@ -573,7 +606,7 @@ sim_present_token(World *w)
 bool
 sim_reset_ticks(World *w)
 {
-	if (w->is.phase != PHASE_NONE || last_claimed(w) == NONE)
+	if (w->is.phase != PHASE_NONE || sim_last_claimed(w) == NONE)
 		return false;
 	for (Tick *tick = w->ticks; tick < w->ticks + w->is.nticks; tick++)
 	{
@@ -617,7 +650,7 @@ sim_rewrite_by_old_server(World *w)
 
 	/* The rules that need these keys then promise no more than version 1.3. */
 	for (int i = 0; i < w->is.nticks; i++)
-		w->ticks[i].forgotten |= w->ticks[i].at <= record->floor && w->ticks[i].at > last_claimed(w);
+		w->ticks[i].forgotten |= w->ticks[i].at <= record->floor && w->ticks[i].at > sim_last_claimed(w);
 	if (attempt_runs(w))
 		w->is.attempt_timeout = record->timeout;
 	if (record->floor != NONE && w->is.failure == FAILURE_YES)
@@ -676,7 +709,7 @@ uint64_t
 sim_hash(const World *w)
 {
 	const ZklCall *call = &w->attempt;
-	int64_t		claims[] = {last_over(w), last_claimed(w)};
+	int64_t		claims[] = {last_over(w), sim_last_claimed(w)};
 	int64_t		attempt[] = {call->plan.tick, call->plan.skipped, call->mode, call->token, call->now, call->progress.skipped_to};
 	uint64_t	hash = mix(sim_hash_record(&w->record), &w->is, sizeof(w->is));
 

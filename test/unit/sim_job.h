@@ -129,6 +129,7 @@ typedef struct Settings
 extern void sim_init(World *w);
 extern ZklCalendar sim_calendar(const ZklRecord *record);
 extern void sim_view(const World *w, Row *row);
+extern int64_t sim_last_claimed(const World *w);
 extern void sim_wait_until(World *w, int64_t instant);
 
 /* Callers. sim_begin() returns true if an attempt has started. */
@@ -146,6 +147,9 @@ extern void sim_schedule(World *w, Settings settings);
 extern void sim_unschedule(World *w);
 extern void sim_skip(World *w, int64_t up_to);
 extern void sim_add_tick(World *w);
+
+/* The attempt claims its tick between the operator's reads and write. Returns false if none is about to. */
+extern bool sim_schedule_during_claim(World *w, Settings settings);
 
 /* zk_tick_reset without a tick. Returns false if there is no tick record, or during an attempt. */
 extern bool sim_reset_ticks(World *w);

@@ -44,7 +44,7 @@ typedef enum Step
 	IT_ADVANCES, IT_SUCCEEDS, IT_FAILS, IT_DIES,
 
 	/* These need no job. */
-	SCHEDULE, SCHEDULE_RETRY, SCHEDULE_NO_RETRY, SCHEDULE_TARGET,
+	SCHEDULE, SCHEDULE_RETRY, SCHEDULE_NO_RETRY, SCHEDULE_TARGET, SCHEDULE_DURING_CLAIM,
 
 	/* These are always possible. */
 	NEXT_TICK, WAIT, B_RUNS, RESET_TICKS, RESTORE, LOSE_MARKS, PRESENT_TOKEN, RESET_TARGET, RESET_OLD_TARGET,
@@ -83,6 +83,7 @@ static const char *const step_names[STEPS] = {
 	[SCHEDULE_RETRY] = "schedule from the start in mode retry",
 	[SCHEDULE_NO_RETRY] = "schedule from the start in mode no retry",
 	[SCHEDULE_TARGET] = "schedule from the start in mode target",
+	[SCHEDULE_DURING_CLAIM] = "schedule from the start in mode target, while the attempt claims its tick",
 	[NEXT_TICK] = "wait for the next tick",
 	[WAIT] = "wait 20 min",
 	[B_RUNS] = "b succeeds with zk_job_run",
@@ -203,6 +204,8 @@ take_step(World *w, Step step)
 		case UNSCHEDULE:
 			sim_unschedule(w);
 			break;
+		case SCHEDULE_DURING_CLAIM:
+			return sim_schedule_during_claim(w, settings_for(w, SCHEDULE_TARGET));
 		case OLD_REWRITE:
 			return sim_rewrite_by_old_server(w);
 		case NEXT_TICK:
@@ -250,6 +253,7 @@ typedef enum Rule
 	HIDES_NOTHING,
 	INVENTS_NOTHING,
 	STORED,
+	REGISTERS,
 	RULES
 } Rule;
 
@@ -261,6 +265,7 @@ static const char *const rule_names[RULES] = {
 	[HIDES_NOTHING] = "zk_jobs hides no failure",
 	[INVENTS_NOTHING] = "zk_jobs reports no failure that did not happen",
 	[STORED] = "the record survives its stored form, and a repeated write",
+	[REGISTERS] = "a job can be removed and scheduled unchanged",
 };
 
 static bool
@@ -443,6 +448,24 @@ check_future(const World *state)
 	return TAKES_OVER;
 }
 
+/*
+ * The one exception is a job in mode "target" with a tick that another mode has claimed. Without the job
+ * record, scheduling it is a change of mode.
+ */
+static bool
+can_register_again(const World *state)
+{
+	World		w = *state;
+	Settings	settings = sim_settings(&w);
+
+	settings.first_at = w.record.first_at;
+	if (!w.is.exists || (settings.mode == ZKL_JOB_TARGET && settings.first_at != NONE && sim_last_claimed(&w) >= settings.first_at))
+		return true;
+	sim_unschedule(&w);
+	sim_schedule(&w, settings);
+	return w.is.exists;
+}
+
 static bool
 survives_storage(const World *w)
 {
@@ -536,6 +559,8 @@ explore(const World *w, int taken, int left)
 	*entry = (hash & ~STEP_BITS) | (uint64_t) (left + 1);
 	if (rule == KEPT && left > 0 && !survives_storage(w))
 		rule = STORED;
+	if (rule == KEPT && left > 0 && !can_register_again(w))
+		rule = REGISTERS;
 	if (rule != KEPT)
 		report(rule, taken);
 	if (left == 0)

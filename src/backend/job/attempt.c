@@ -283,12 +283,29 @@ zkl_attempt_start(ZklAttempt *attempt)
 	return call->started;
 }
 
+/* Reads the job record again. Returns false if a new schedule has taken over the claimed tick. */
+static bool
+confirm_claim(const ZklAttempt *attempt)
+{
+	ZklStore	store;
+	bool		confirmed;
+
+	zkl_store_init(&store, attempt->store.name, ZKL_STORE_REQUIRED);
+	do
+	{
+		zkl_store_read(&store);
+		zkl_guard_check();
+		confirmed = zkl_call_after_claim(&attempt->call, &store.record);
+	} while (!zkl_store_write(&store));
+	return confirmed;
+}
+
 bool
 zkl_attempt_claim(ZklAttempt *attempt)
 {
 	attempt->claim = zkl_tick_claim_as_holder(attempt->store.name, attempt->call.token, attempt->call.plan.tick,
 											  attempt->call.mode == ZKL_JOB_RETRY, zkl_record_is_scheduled(&attempt->store.record));
-	if (attempt->claim == NULL)
+	if (attempt->claim == NULL || !confirm_claim(attempt))
 	{
 		zkl_attempt_end(attempt, ZKL_ENDING_VOID, NULL);
 		return false;

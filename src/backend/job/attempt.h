@@ -61,7 +61,10 @@ extern void zkl_attempt_log_outcome(const ZklAttempt *attempt);
 /* The backend must hold the lock, with attempt->call.token. */
 extern bool zkl_attempt_start(ZklAttempt *attempt);
 
-/* Returns false, and ends the attempt, if the tick is over. Else it warns as the next function. */
+/*
+ * Returns false, and ends the attempt, if the tick is over or a new schedule has taken it over. Else it warns
+ * as the next function.
+ */
 extern bool zkl_attempt_claim(ZklAttempt *attempt);
 
 /* Raises a WARNING if the plan leaves earlier ticks behind. */

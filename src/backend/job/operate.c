@@ -20,7 +20,6 @@
 
 #include "backend/args.h"
 #include "backend/functions.h"
-#include "backend/guard/guard.h"
 #include "backend/job/mistakes.h"
 #include "backend/job/rules/change.h"
 #include "backend/job/schedule.h"
@@ -89,15 +88,6 @@ read_scheduled(Operation *op)
 	return &op->store.record;
 }
 
-/* Can another backend hold the job's lock? */
-static bool
-lock_is_taken(const ZklStore *store)
-{
-	const ZklHold *hold = zkl_holds_find(store->name);
-
-	return (hold == NULL || !zkl_guard_is_certain(hold)) && zkl_store_queue_has(store, 0);
-}
-
 /* Reads what else a decision needs to know about "record". An unknown time zone is reported at "elevel". */
 static void
 read_facts(Operation *op, const ZklRecord *record, int elevel)
@@ -110,7 +100,6 @@ read_facts(Operation *op, const ZklRecord *record, int elevel)
 	change->exists = store->exists;
 	change->calendar = has_calendar ? &op->calendar : NULL;
 	change->attempt_runs = record->unreported && zkl_store_queue_has(store, record->token);
-	change->lock_is_taken = zkl_change_needs_lock(&store->record, record) && lock_is_taken(store);
 	zkl_tick_progress_for_operator(store->name, &change->last, &unfinished);
 	change->claimed = Max(change->last, unfinished);
 	change->now = GetCurrentTimestamp();
@@ -219,6 +208,7 @@ describe_schedule(const ZklRecord *record)
 					record->first_at != DT_NOBEGIN ? timestamptz_to_str(record->first_at) : "none");
 }
 
+/* Raises the error, unless it is ZKL_CHANGE_OK. */
 static void
 refuse_schedule(const Operation *op, const ZklRecord *old, ZklChangeError error)
 {
@@ -231,13 +221,6 @@ refuse_schedule(const Operation *op, const ZklRecord *old, ZklChangeError error)
 				 errdetail("The job has %s. The call has %s.", describe_ticks(old), describe_ticks(&op->store.record)),
 				 errhint("To keep the time zone and the mode, repeat them and omit first_at. "
 						 "To change them, set first_at to the first new tick; earlier ticks are then given up.")));
-	if (error == ZKL_CHANGE_REPEATS && op->change.lock_is_taken && op->change.claimed < op->change.tick)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("mode \"%s\" could repeat ticks of job \"%s\"", zkl_job_modes[op->store.record.mode], op->job),
-				 errdetail("The job's lock is taken, possibly by an attempt in another mode. Tick %s could start again.",
-						   timestamptz_to_str(op->change.tick)),
-				 errhint("Repeat the call when the lock is free, or set first_at to a time after %s.", timestamptz_to_str(op->change.latest))));
 	if (error == ZKL_CHANGE_REPEATS)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -259,8 +242,6 @@ zkl_job_schedule(PG_FUNCTION_ARGS)
 	ZklRecord	old;
 	ZklDefinition definition = {.old = &old, .has_first_at = !PG_ARGISNULL(ARG_FIRST_AT)};
 	TimestampTz last;			/* an unfinished tick stops the calls too */
-	ZklChangeError error;
-	int			refusals = 0;
 
 	definition.transaction_start = GetCurrentTransactionStartTimestamp();
 	do
@@ -270,19 +251,11 @@ zkl_job_schedule(PG_FUNCTION_ARGS)
 		old = *record;
 		apply_arguments(fcinfo, record);
 		(void) zkl_stored_calendar(record, op->store.name, ERROR, &definition.calendar);
-		error = ZKL_CHANGE_OK;
 		if (!zkl_store_is_changed(&op->store))
 			continue;
 		read_facts(op, &old, DEBUG1);
-		error = zkl_change_schedule(&op->change, record, &definition);
-
-		/*
-		 * Another server may have stored the same schedule and taken the lock
-		 * since the record was read. A second pass then finds no change.
-		 */
-		if (error != ZKL_CHANGE_OK && (!op->change.lock_is_taken || ++refusals > 1))
-			refuse_schedule(op, &old, error);
-	} while (error != ZKL_CHANGE_OK || !write_logged(op, zkl_store_write, describe_schedule(record)));
+		refuse_schedule(op, &old, zkl_change_schedule(&op->change, record, &definition));
+	} while (!write_logged(op, zkl_store_write, describe_schedule(record)));
 
 	if (op->change.running != DT_NOBEGIN)
 		ereport(WARNING,

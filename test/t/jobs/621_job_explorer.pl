@@ -27,8 +27,10 @@ my %faults = (
 	'a committed tick stays skipped' => [ 6, 'status.c', 'tick == record->tried_tick &&', 'false &&' ],
 	'a target without marks repeats ticks' => [ 1, 'call.c', 'call->error = ZKL_CALL_UNMARKED;', '(void) 0;' ],
 	'a row without a tick counts as a reset' => [ 1, 'call.c', 'call->row != ZKL_ROW_HAS_PROGRESS', 'call->row == ZKL_ROW_MISSING' ],
-	'a first attempt that has not claimed its tick is forgotten' =>
-	  [ 1, 'change.c', 'if (zkl_change_needs_lock(record, old) &&', 'if (started != NONE && zkl_change_needs_lock(record, old) &&' ],
+	'an attempt ignores a new schedule in mode target' => [ 1, 'call.c', 'return record->mode != ZKL_JOB_TARGET ||', 'return true ||' ],
+	'a schedule overtakes the claim of a removed job' => [ 1, 'call.c', 'if (record->token == call->token)', 'if (record->token == call->token || !record->schedule[0])' ],
+	'an old claim keeps a removed job from being scheduled again' =>
+	  [ 8, 'change.c', 'zkl_later(started, change->claimed)', 'change->claimed != NONE ? change->now : started' ],
 	'a first tick is missed in silence' => [ 2, 'call.c', 'if (is_new &&', 'if (false &&' ],
 	'zk_job_run ignores the skip' => [ 1, 'call.c', 'make_plan(call, record, zkl_status_excluded(record))', 'make_plan(call, record, ZKL_CALENDAR_NONE)' ],
 	'a missing row replaces the error of an attempt' => [ 5, 'call.c', 'if (!keeps_error)', 'if (true)' ],

@@ -30,15 +30,15 @@ sub due
 	return run_due($name, "INSERT INTO ledger.work VALUES ('$name', \$1);" . ($more // ''), $mode eq 'target' ? $target : ());
 }
 
-# A holder without a record is all that is left of a first attempt whose job was removed.
-$other->query(q{SELECT zk_lock_acquire('held'), zk_lock_acquire('held/later'), zk_lock_acquire('held/retry')});
-like($s->query(register('held', 'target')), qr/55000: .* could repeat ticks.*lock is taken.*when the lock is free/s, 'a taken lock refuses mode target');
-is($s->query("SELECT zk_job_schedule('held/later', '1 hour', mode => 'target', first_at => '$t3')"), $t3, 'unless no tick is open');
+# A taken lock is no reason to refuse a schedule. 814_job_register_again has attempts as its holders.
+$other->query(q{SELECT zk_lock_acquire('held'), zk_lock_acquire('held/other'), zk_lock_acquire('held/later'), zk_lock_acquire('held/retry')});
+is($s->query(register('held/other', 'target')), $t0, 'mode target is accepted beside a taken lock');
+is($s->query("SELECT zk_job_schedule('held/later', '1 hour', mode => 'target', first_at => '$t3')"), $t3, 'also if no tick is open');
 is($s->query(register('held/retry', 'retry')), $t0, 'other modes see the claim, and are accepted');
 is($other->query(register('held', 'target')), $t0, 'the holder itself can register the job');
 $other->query('SELECT zk_lock_release_all()');
 
-# The far server reads that there is no record. Before it reads the queue, the near one starts the job.
+# The far server reads that there is no record. Before it writes one, the near one starts the job.
 $s->query('SELECT pg_advisory_lock(1)');
 $zk->proxy(1, 'delay_answers', 400);
 my @starters;

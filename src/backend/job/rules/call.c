@@ -305,3 +305,27 @@ zkl_call_under_lock(ZklCall *call, ZklRecord *record)
 	}
 	return true;
 }
+
+/*
+ * If zk_job_unschedule has removed the record before the claim, nothing has shown the attempt to an
+ * operator. A new schedule in mode "target" may then have the same tick, so the attempt leaves it to
+ * that schedule. The other modes see the claim.
+ *
+ * If there is no schedule, an operator may be about to store one. The attempt records itself again, so
+ * that the operator's write conflicts, and its next pass reads the claim. Giving up instead would lose
+ * the tick in mode "no retry".
+ */
+bool
+zkl_call_after_claim(const ZklCall *call, ZklRecord *record)
+{
+	ZklTurnCall turn = turn_call(call, record);
+
+	if (record->token == call->token)
+		return true;
+	if (zkl_record_is_scheduled(record))
+		return record->mode != ZKL_JOB_TARGET || call->plan.tick <= zkl_status_excluded(record);
+	record->mode = call->mode;
+	record->last_tick = call->progress.last;
+	zkl_status_start(record, &turn, call->caller, call->token);
+	return true;
+}

@@ -106,6 +106,12 @@ extern void zkl_call_found_busy(ZklCall *call, ZklRecord *record);
  */
 extern bool zkl_call_under_lock(ZklCall *call, ZklRecord *record);
 
+/*
+ * Returns whether the attempt may work on the tick that it has claimed. The caller must have read the record
+ * after the claim, and then checked its lock. It must write the record before the work.
+ */
+extern bool zkl_call_after_claim(const ZklCall *call, ZklRecord *record);
+
 /* Returns the latest tick that is due, when the plan is too late for it. */
 extern int64_t zkl_call_missed_tick(const ZklCall *call);
 

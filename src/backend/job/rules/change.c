@@ -103,16 +103,12 @@ replace_ticks(const ZklChange *change, ZklRecord *record, const ZklDefinition *d
 
 /* Returns the latest tick that may have started before a change of mode. */
 static int64_t
-started_in_old_mode(const ZklChange *change, const ZklRecord *record, const ZklRecord *old)
+started_in_old_mode(const ZklChange *change, const ZklRecord *old)
 {
 	int64_t		started = zkl_status_started(old);
 
 	if (old->mode != ZKL_JOB_TARGET)
 		started = zkl_later(started, change->claimed);
-
-	/* An attempt of a removed schedule may yet claim any tick that is due. */
-	if (zkl_change_needs_lock(record, old) && change->lock_is_taken)
-		started = zkl_later(started, change->now);
 	return started;
 }
 
@@ -177,7 +173,7 @@ exclude_started(ZklChange *change, ZklRecord *record, const ZklDefinition *defin
 	}
 	else
 	{
-		started = started_in_old_mode(change, record, old);
+		started = started_in_old_mode(change, old);
 		if (reopens_started(change, record, definition, started))
 			return false;
 		leave_old_mode(change, record, old, started);

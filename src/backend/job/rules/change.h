@@ -4,7 +4,7 @@
  *	  What an operator's change does to a job, whether it is allowed, and what it gives up.
  *
  * Each change is one conditional write of the job record. An attempt starts with such a write too,
- * so one of the two sees the other.
+ * so one of the two sees the other. If the record is removed in between, see zkl_call_after_claim().
  *
  * A write can be executed although it seems to conflict. The next pass then finds nothing left to
  * change, so all passes of a call share one ZklChange, whose warnings outlast the pass that set them.
@@ -37,7 +37,6 @@ typedef struct ZklChange
 	bool		exists;			/* the job record */
 	const ZklCalendar *calendar;	/* of that record; NULL without one */
 	bool		attempt_runs;	/* its unreported attempt holds the lock */
-	bool		lock_is_taken;	/* by another backend; read only if needed */
 	int64_t		last;			/* of the tick record */
 	int64_t		claimed;		/* its latest tick, also an unfinished one */
 	int64_t		now;
@@ -62,16 +61,6 @@ typedef struct ZklDefinition
 } ZklDefinition;
 
 extern void zkl_change_init(ZklChange *change, const char *user, ZklShowInstant show);
-
-/*
- * Must the operator find out whether the job's lock is taken? A record without an attempt does not prove
- * that none is running, because zk_job_unschedule may have removed an earlier record during one.
- */
-static inline bool
-zkl_change_needs_lock(const ZklRecord *record, const ZklRecord *old)
-{
-	return record->mode == ZKL_JOB_TARGET && old->mode != ZKL_JOB_TARGET && old->tick == ZKL_CALENDAR_NONE;
-}
 
 /* "record" is the old one with the new settings, of which at least one differs. */
 extern ZklChangeError zkl_change_schedule(ZklChange *change, ZklRecord *record, const ZklDefinition *definition);

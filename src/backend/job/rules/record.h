@@ -78,6 +78,8 @@
  * 2. No due tick is given up without a WARNING or a text in last_error.
  * 3. When the faults end, a healthy caller runs the next tick, also behind a broken caller.
  * 4. zk_jobs hides no failure, and reports none that did not happen.
+ * 5. A job can be removed and scheduled unchanged, also during an attempt. The exception is a job in mode
+ *	  "target" whose schedule has a tick that another mode has claimed.
  *
  * Instants are those of calendar.h, and ZKL_CALENDAR_NONE if absent. Text is UTF-8.
  *

@@ -33,7 +33,7 @@ typedef enum ZklEnding
 {
 	ZKL_ENDING_DONE,
 	ZKL_ENDING_FAILED,
-	ZKL_ENDING_VOID				/* the tick proved done before the work began */
+	ZKL_ENDING_VOID				/* the work proved needless before it began */
 } ZklEnding;
 
 typedef struct ZklReport
