@@ -21,7 +21,7 @@
 
 /*
  * A probe sets this socket option, which has no effect on TCP, before it connects.
- * zookeeper/client.c recognizes the client library's socket by its peer, and must not take the
+ * zookeeper/sockets.c recognizes the client library's socket by its peer, and must not take the
  * probe's socket for it.
  */
 #define ZKL_PROBE_SOCKET_MARK	SO_BROADCAST

@@ -35,7 +35,7 @@
  *								zkl_entries_init(), adopt_entry()
  *	src/worker/deadline.c		acknowledged(), session_ending(), zkl_deadline_advance_ending(),
  *								session_ended(), zkl_deadline_forget()
- *	src/zookeeper/session.c		zk_session_to_end(), zk_session_end(), leave()
+ *	src/zookeeper/session.c		zk_session_to_end(), zk_session_end(), zk_leave()
  *	src/etcd/session.c			session_over(), forget_leases()
  *
  * Bounds: one lock, two backends and two entries; REQUESTS requests, FAULTS faults and RESTARTS restarts
@@ -478,7 +478,7 @@ done:		i = 0
 				time_left = proven
 			}
 
-		/* The worker ends its session: zk_session_to_end(), session_ending(), zkl_deadline_advance_ending(), leave() */
+		/* The worker ends its session: zk_session_to_end(), session_ending(), zkl_deadline_advance_ending(), zk_leave() */
 		:: atomic { session == CURRENT && WITH_ZOOKEEPER && MAY_FAIL -> faults++; session = ENDING }
 		:: atomic { session == ENDING && !ending -> ending = true };
 			lose_all()
