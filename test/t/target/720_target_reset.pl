@@ -21,7 +21,11 @@ my $catch_up = q{max_delay => '1 day'};
 my $last = tick(2);
 
 # Each target begins with the objects of 1.4.
-my %target = map { $_ => start_plain_server($_, 'timezone = UTC') } qw(extension plain);
+my %target = (plain => start_plain_server('plain', 'timezone = UTC'));
+{
+	local $ENV{ZKLOCK_TARGET_PREFIX} = '';
+	$target{extension} = start_plain_server('extension', 'timezone = UTC');
+}
 sql($target{extension}, q{CREATE EXTENSION zklock VERSION '1.4'});
 run_as($target{plain}, 'postgres', 'owner', slurp_file(dirname(target_file()) . '/../test/released/zklock-target--1.4.sql'));
 
