@@ -240,7 +240,7 @@ zkl_store_queue_has(const ZklStore *store, int64 token)
 	if (queue->result != ZKL_ANSWER_OK && queue->result != ZKL_ANSWER_NOTHING_THERE)
 		raise_rejected(store, queue);
 	for (int i = 0; i < queue->nrows; i++)
-		found |= token == 0 || queue->rows[i].token == token;
+		found |= queue->rows[i].token == token;
 	pfree(queue);
 	return found;
 }

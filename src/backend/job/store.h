@@ -92,8 +92,8 @@ extern void zkl_store_require_valid(const ZklStore *store);
 extern void zkl_store_require_schedule(const ZklStore *store);
 
 /*
- * Does the queue of the job's lock have a contender with this token, or with 0 any contender? An attempt
- * was granted the lock, so it holds it for as long as its contender exists.
+ * Does the queue of the job's lock have a contender with this token? An attempt was granted the lock, so
+ * it holds it for as long as its contender exists.
  */
 extern bool zkl_store_queue_has(const ZklStore *store, int64 token);
 
