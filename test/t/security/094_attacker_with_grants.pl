@@ -1,4 +1,4 @@
-# doc/security.md, line by line: what PUBLIC, a role with EXECUTE, a member of pg_monitor, the
+# doc/security-model.md, line by line: what PUBLIC, a role with EXECUTE, a member of pg_monitor, the
 # owner of a database and a client of the coordinator can do, and that it is no more than is written
 # there. What has a test of its own is in the files that the document names.
 
