@@ -47,12 +47,12 @@ static const Fault faults[] = {
 	{{{0, 31}, {0, 13}, {0, 0}}, "A paused leader can revoke healthy leases when it resumes."},
 };
 
-#define ADVICE	"Diverged members can give a lock two holders until zklock finds them. Version 3.7 has none of these faults."
+#define ADVICE	"Diverged members can give a lock two holders until zklock finds them. For production, use 3.6.9 or later, or in the 3.5 series 3.5.28 or later."
 
 const char *
 zkl_etcd_version_hint(const char *version)
 {
-	static char hint[1024];
+	static char hint[1280];
 	int			major,
 				minor,
 				patch;
