@@ -113,11 +113,12 @@ sub acquire_and_lose
 	like($session->query($_), qr/ZK001: lock "$lock" is lost.*Its node in $coordinator was deleted/s, "not acknowledged: fails: $_")
 	  foreach 'SELECT 1', 'INSERT INTO work VALUES (1)', 'CREATE TABLE never (a int)', 'VALUES (1)',
 	  "SELECT zk_lock_is_held('$lock') FROM generate_series(1, 2)", "SELECT zk_lock_is_held('$lock'), pg_backend_pid()",
-	  "SELECT zk_lock_is_held(current_user::text)", 'EXPLAIN ANALYZE SELECT 1', 'DO $$ BEGIN END $$', 'PREPARE p AS SELECT 1',
+	  "SELECT zk_lock_is_held(random()::text)", 'EXPLAIN ANALYZE SELECT 1', 'DO $$ BEGIN END $$', 'PREPARE p AS SELECT 1',
 	  '\lo_unlink 1', 'VACUUM work', 'COPY work TO STDOUT';
 	unlike($session->query($_), qr/ERROR/, "not acknowledged: passes: $_")
 	  foreach 'BEGIN; COMMIT', 'BEGIN; SAVEPOINT s; ROLLBACK TO s; RELEASE s; ROLLBACK', 'SET work_mem = 4096',
-	  'RESET work_mem', 'SHOW work_mem', 'DEALLOCATE ALL', 'CLOSE ALL', "SELECT zk_lock_is_held('$lock')";
+	  'RESET work_mem', 'SHOW work_mem', 'DEALLOCATE ALL', 'CLOSE ALL', "SELECT zk_lock_is_held('$lock')",
+	  'SELECT zk_lock_is_held(current_user::text)';
 	like($session->query("SELECT zk_lock_release('$lock')"), qr/WARNING:  ZK001: .*had been lost.*\nf$/s, 'release: WARNING, false');
 	is($session->query('SELECT 1'), 1, 'released: acknowledged');
 
