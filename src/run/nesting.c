@@ -12,6 +12,10 @@
  * that group. A member of the group can never get the lock. A descendant outside of the group may be
  * awaited by its parent, or be detached. A daemon inherits the variable too, but is no descendant.
  *
+ * A call of a job does not wait for the lock, so it cannot be a follow-up. Its exit status 0 would make
+ * the enclosing run record a tick without work. It therefore counts as nested in any process group,
+ * unless it has left the session.
+ *
  * Copyright (c) 2026, zklock developers
  *
  *-------------------------------------------------------------------------
@@ -80,7 +84,7 @@ nesting_export(const char *name, const char *holder, pid_t wrapper_group)
 }
 
 Nesting
-nesting_find(const char *name, const char *detail)
+nesting_find(const char *name, bool is_job, const char *detail)
 {
 	Nesting		nesting = NESTING_NONE;
 	char		hex[HEX_SIZE];
@@ -92,7 +96,7 @@ nesting_find(const char *name, const char *detail)
 			continue;
 		if (detail != NULL && strstr(to_hex(detail, hex), entry.holder) == NULL)
 			continue;
-		if (detail != NULL && entry.group == getpgrp())
+		if (detail != NULL && (entry.group == getpgrp() || (is_job && getsid(entry.group) == getsid(0))))
 			return NESTING_CERTAIN;
 		nesting = NESTING_POSSIBLE;
 	}

@@ -28,6 +28,6 @@ typedef enum Nesting
 extern bool nesting_export(const char *name, const char *holder, pid_t wrapper_group);
 
 /* "detail" names the lock's holder. If it is NULL, the result is never certain. */
-extern Nesting nesting_find(const char *name, const char *detail);
+extern Nesting nesting_find(const char *name, bool is_job, const char *detail);
 
 #endif							/* ZKL_NESTING_H */

@@ -141,7 +141,7 @@ refuse_nesting(Connection *connection)
 	const char *detail;
 	Nesting		nesting;
 
-	if (nesting_find(options->name, NULL) == NESTING_NONE)
+	if (nesting_find(options->name, options->job, NULL) == NESTING_NONE)
 		return true;
 	connection_send_call(connection, IF_NOT_HELD, "CALL", "zk_lock_wait", WAIT_ARGUMENTS("'1 s'"), NULL);
 	if (connection_await(connection, zkl_now() + REPLY_TIMEOUT))
@@ -152,7 +152,7 @@ refuse_nesting(Connection *connection)
 	if (!connection_failed_with(connection, "55P03"))
 		return false;
 	detail = PQresultErrorField(connection->result, PG_DIAG_MESSAGE_DETAIL);
-	nesting = nesting_find(options->name, detail != NULL && strchr(detail, '"') != NULL ? detail : NULL);
+	nesting = nesting_find(options->name, options->job, detail != NULL && strchr(detail, '"') != NULL ? detail : NULL);
 	if (nesting == NESTING_POSSIBLE)
 		report("warning: this run was started under lock \"%s\", and cannot get it until the enclosing zklock-run has ended", options->name);
 	if (nesting != NESTING_CERTAIN)

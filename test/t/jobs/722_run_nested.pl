@@ -22,7 +22,7 @@ my $inner = 'zklock-run -q -g 4s';
 
 sub outer { my ($name, $script) = @_; return ZkRun->start($node, { env => { PGUSER => 'batch' } }, qw(-q -g 4s), split(' ', $name), '-c', $script); }
 
-sql($node, schedule_hourly($_)) foreach qw(job mixed shared);
+sql($node, schedule_hourly($_)) foreach qw(job mixed shared limited detached);
 sql($node, schedule_hourly('once', q{mode => 'no retry'}));
 sql($apart, schedule_hourly('shared'));
 my $holder = ZkTest::Session->new($apart);
@@ -30,6 +30,7 @@ $holder->query(q{SELECT zk_lock_acquire('taken')});
 
 my %refused = (
 	'the same job' => [ 69, outer('--job job', "$inner --job job -- echo ran") ],
+	'a job in another process group' => [ 69, outer('--job limited', "timeout 1h $inner --job limited -- echo ran; exit \$?") ],
 	'a job without retry' => [ 69, outer('--job once', "$inner --job once -- echo ran") ],
 	'a job under its lock' => [ 69, outer('mixed', "$inner --job mixed -- echo ran") ],
 	'the same lock' => [ 69, outer('lock', "$inner lock -- echo ran") ],
@@ -57,7 +58,10 @@ foreach my $case (sort keys %refused)
 	my ($status, $run) = @{ $refused{$case} };
 	like(join('|', $run->status, $run->stdout, $run->stderr), qr/^$status\|\|.*inside its own command/, "$case: refused, with the cause");
 }
-is(job($node, 'job', 'state, last_tick'), 'failing|', 'the tick of the outer job is not done');
+is(job($node, $_, 'state, last_tick'), 'failing|', "the tick of the outer job is not done: $_") foreach qw(job limited);
+
+my $detached = outer('--job detached', "setsid $inner --job detached -- echo ran & wait \$!");
+like(join('|', $detached->status, $detached->stdout, $detached->stderr), qr/^0\|\|.*warning/, 'a job in another session only gets a warning');
 
 $apart->poll_query_until('postgres', q{SELECT count(*) = 2 FROM zk_locks WHERE name = 'taken' AND wait_start < now() - interval '3 s'}) or die 'no run waits';
 $holder->query(q{SELECT zk_lock_release('taken')});
