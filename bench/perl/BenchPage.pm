@@ -15,11 +15,11 @@ use BenchMeasure;
 use BenchRuns;
 use BenchServer;
 
-our @EXPORT = qw(tell_users conclude is_conclusive users_table explain figure note beside cost changed number us per_second with_interval before_all how_made wrapped table write_page
+our @EXPORT = qw(tell_users is_conclusive users_table explain figure note beside cost changed number us per_second with_interval before_all how_made wrapped table write_page
   write_pages regressions);
 
 my %made;
-my (@conclusions, @headings, %told, %header, %explained, @figures, @notes, @beside, @costs, @changes);
+my (@headings, %told, %header, %explained, @figures, @notes, @beside, @costs, @changes);
 my $regressions = 0;
 
 # How many rows are worse than in the other checkout.
@@ -35,9 +35,6 @@ sub is_conclusive
 	my ($low, $high) = interval(@$ratios);
 	return @$ratios == 1 || $high < 1 || 1 < $low;
 }
-
-# conclude($sentence): add a result to the first paragraph of the page for users.
-sub conclude { my ($sentence) = @_; push @conclusions, $sentence; return; }
 
 # tell_users($heading, $what, $zklock, $beside, \@ratios, $unit): a line of the page for users, below
 # this heading. The default unit is ×.
@@ -206,8 +203,8 @@ sub write_pages
 
 	write_page('performance.md',
 		"# Performance\n\n",
-		wrapped(join ' ', 'zklock is compared with the usual lock client of each coordinator: Apache Curator on ZooKeeper, and on etcd '
-			. '`concurrency.Mutex` of etcd\'s Go client, which this page calls Go\'s Mutex.', @conclusions),
+		wrapped('zklock is compared with the usual lock client of each coordinator: Apache Curator on ZooKeeper, and on etcd '
+			. '`concurrency.Mutex` of etcd\'s Go client, which this page calls Go\'s Mutex.'),
 		"\n",
 		wrapped('Each ratio is zklock\'s figure divided by the other one. A ratio that is marked "as fast" is the inverse. The range in '
 			. 'parentheses is the confidence interval. If it includes 1, the runs showed no clear difference, and the table says '

@@ -40,7 +40,6 @@ sub figure_of { my ($field, $r) = @_; return $field eq 'rate' ? per_second($r->{
 #	field	what is compared: median (of the latency) or rate
 #	peers	the clients to compare with; others do not run
 #	users	the line for users, which is about one node
-#	concludes	what zklock does faster or more slowly, for the page's first paragraph; the field must be a time
 #	cpu		the line for users about the coordinator's CPU time in a cycle
 #	worker	report the worker's CPU time in a cycle
 #	runs	how many, if not the usual number
@@ -70,11 +69,6 @@ sub race
 			my @ratios = ratios($r, 'zklock', $peer, $field);
 			figure("$what, $where: compared with $peer", $figures, \@ratios);
 			next if $nodes != 1 || $peer ne $peers[0];
-			if ($opt{concludes})
-			{
-				my $speed = !is_conclusive(\@ratios) ? 'about as fast as' : median(@ratios) < 1 ? 'faster than' : 'more slowly than';
-				conclude("On $product, zklock $opt{concludes} $speed $peer.");
-			}
 			foreach my $row (grep { $_->[0] } [ $opt{users}, $field ], [ $opt{cpu}, 'cpu_coordinator' ])
 			{
 				my ($text, $of) = @$row;

@@ -18,8 +18,7 @@ sub section_single
 		nodes => $_,
 		field => 'median',
 		peers => [ 'Curator', 'the C client', q(Go's Mutex), q(etcd's lock service) ],
-		users => 'Latency: acquire and release a free lock',
-		concludes => 'acquires and releases a free lock')
+		users => 'Latency: acquire and release a free lock')
 	  foreach 1, 3;
 	return unless $full;
 
