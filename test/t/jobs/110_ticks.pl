@@ -171,7 +171,9 @@ END
 	like($a->query(q{SELECT zk_tick_done('silent')}), qr/ERROR:  ZK003/, 'zk_tick_done without an answer is an error');
 	$zk->proxy(1, 'pass');
 	wait_for_lease($node_a);
-	is($a->query(q{SELECT zk_tick_done('silent')}), 't', 'and says true when it is called again');
+	# That call has waited for the session timeout, so the session may just have expired.
+	like($a->query(q{SELECT zk_tick_done('silent')}), qr/\A(?:.*WARNING:  ZK001: lock "silent" had been lost\nDETAIL: .*session (?:ended|expired).*\n.*\n)?t\z/,
+		'and says true when it is called again');
 	$zk->proxy(1, 'freeze');
 	like($a->query("SELECT zk_tick_claim('silent', @{[tick(1)]})"), qr/ERROR:  ZK003/, 'a claim without an answer is an error');
 	$zk->proxy(1, 'pass');
