@@ -40,7 +40,7 @@ FROM pg_class c WHERE relname ~ '^zk_' ORDER BY relname;
 SELECT pg_get_triggerdef(oid) FROM pg_trigger ORDER BY 1;
 END
 
-foreach my $case ([qw(1.3 public)], [qw(1.3 zk)], [qw(1.4 public)], [qw(1.4 zk)], [qw(1.5 public)], [qw(1.5 zk)])
+foreach my $case ([qw(1.3 public)], [qw(1.3 zk)], [qw(1.4 public)], [qw(1.4 zk)], [qw(1.5 public)], [qw(1.5 zk)], [qw(1.6 public)], [qw(1.6 zk)])
 {
 	my ($release, $schema) = @$case;
 	my $name = $schema . '_' . $release =~ tr/./_/r;
