@@ -4,12 +4,102 @@
 -- A superuser runs this script in a schema that can belong to another role.
 SET LOCAL search_path = pg_catalog, pg_temp;
 
--- A server that still runs an older library does not find this function, and the update fails.
+-- A server that still runs an older library does not find this procedure, and the update fails.
 DO LANGUAGE plpgsql $$
 BEGIN
-	CREATE FUNCTION @extschema@.zk_library_1_7() RETURNS void AS 'MODULE_PATHNAME', 'zkl_library_1_7' LANGUAGE c;
+	CREATE PROCEDURE @extschema@.zk_batch_move(source_table text, condition text, source text, destination text,
+		destination_table text DEFAULT NULL, chunk_rows integer DEFAULT 1000, chunk_delay interval DEFAULT NULL,
+		dry_run boolean DEFAULT false, resource text DEFAULT NULL)
+	AS 'MODULE_PATHNAME', 'zkl_batch_move'
+	LANGUAGE C;
 EXCEPTION WHEN undefined_function THEN
 	RAISE undefined_function USING MESSAGE = 'the loaded library of zklock is older than version 1.7',
 		HINT = 'Restart the server, and repeat the update. If the server does not preload zklock, a new connection is enough.';
 END $$;
-DROP FUNCTION @extschema@.zk_library_1_7();
+
+COMMENT ON PROCEDURE @extschema@.zk_batch_move(text, text, text, text, text, integer, interval, boolean, text) IS
+'move the rows that meet a condition to another table, in chunks; source and destination are foreign servers, or NULL for this database';
+
+CREATE PROCEDURE @extschema@.zk_batch_copy(source_table text, condition text, source text, destination text,
+	destination_table text DEFAULT NULL, chunk_rows integer DEFAULT 1000, chunk_delay interval DEFAULT NULL,
+	dry_run boolean DEFAULT false, resource text DEFAULT NULL, overwrite boolean DEFAULT false)
+AS 'MODULE_PATHNAME', 'zkl_batch_copy'
+LANGUAGE C;
+
+COMMENT ON PROCEDURE @extschema@.zk_batch_copy(text, text, text, text, text, integer, interval, boolean, text, boolean) IS
+'copy the rows that meet a condition and that the destination lacks, in chunks';
+
+CREATE PROCEDURE @extschema@.zk_batch_purge(source_table text, condition text, source text,
+	chunk_rows integer DEFAULT 1000, chunk_delay interval DEFAULT NULL, dry_run boolean DEFAULT false, resource text DEFAULT NULL)
+AS 'MODULE_PATHNAME', 'zkl_batch_purge'
+LANGUAGE C;
+
+COMMENT ON PROCEDURE @extschema@.zk_batch_purge(text, text, text, integer, interval, boolean, text) IS
+'delete the rows that meet a condition, in chunks';
+
+--
+-- Privileges.
+--
+
+-- The new routines, with their levels; see src/backend/admin/grants.c.
+CREATE TEMPORARY TABLE zklock_new (routine, level) AS VALUES
+	('@extschema@.zk_batch_move(text, text, text, text, text, integer, interval, boolean, text)'::regprocedure::oid, 'job'),
+	('@extschema@.zk_batch_copy(text, text, text, text, text, integer, interval, boolean, text, boolean)'::regprocedure::oid, 'job'),
+	('@extschema@.zk_batch_purge(text, text, text, integer, interval, boolean, text)'::regprocedure::oid, 'job');
+
+-- What those levels have in 1.6. A name alone stands for EXECUTE.
+CREATE TEMPORARY TABLE zklock_levels (level, privileges) AS VALUES
+	('job', '{zk_xact_lock_acquire, zk_xact_lock_try_acquire, zk_xact_locks_acquire, zk_xact_locks_try_acquire, zk_fencing_token,
+		zk_lock_is_held, zk_lock_acquire, zk_lock_try_acquire, zk_lock_wait, zk_locks_acquire, zk_locks_try_acquire, zk_lock_release,
+		zk_lock_release_all, zk_semaphore_acquire, zk_semaphore_try_acquire, zk_semaphore_wait, zk_semaphore_release, zk_tick_claim,
+		zk_tick_done, zk_tick_last, zk_job_run, zk_fence_present, zk_job_run_due, zk_job_begin, zk_job_end, zk_schedule_ticks}'::text[]);
+
+-- Each privilege on a member of the extension. The owner's are left out.
+CREATE TEMPORARY VIEW zklock_privileges AS
+	SELECT o.classid, o.objid, concat_ws(' ', nullif(a.privilege_type, 'EXECUTE'), o.name) AS privilege,
+		CASE WHEN a.grantee = 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END AS role, a.grantee = o.owner AS is_owner
+	FROM pg_depend d
+		JOIN pg_extension e ON d.refclassid = e.tableoid AND d.refobjid = e.oid
+		JOIN (SELECT tableoid, oid, relname::text, relowner, relacl FROM pg_class
+			UNION ALL
+			SELECT tableoid, oid, proname::text, proowner, coalesce(proacl, acldefault('f', proowner))
+			FROM pg_proc) o (classid, objid, name, owner, acl) USING (classid, objid)
+		CROSS JOIN LATERAL aclexplode(o.acl) a
+	WHERE d.deptype = 'e' AND e.extname = 'zklock';
+
+DO LANGUAGE plpgsql $$
+DECLARE
+	command text;
+BEGIN
+	-- As in the install script, the new routines get nothing from PUBLIC's or the database's defaults.
+	FOR command IN
+		SELECT DISTINCT format('REVOKE ALL ON ROUTINE %s FROM %s CASCADE', routine::regprocedure, role)
+		FROM pg_temp.zklock_privileges JOIN pg_temp.zklock_new ON (classid, objid) = ('pg_proc'::regclass::oid, routine)
+		WHERE NOT is_owner
+	LOOP
+		EXECUTE command;
+	END LOOP;
+
+	-- A role that has a whole level gets its new routines. pg_dump omits the privileges that an extension's
+	-- script has granted, because pg_init_privs records them. So that record is saved first and put back.
+	CREATE TEMPORARY TABLE zklock_initial AS
+		SELECT oid, coalesce(proacl, acldefault('f', proowner)) AS acl FROM pg_proc JOIN pg_temp.zklock_new ON oid = routine;
+	FOR command IN
+		SELECT format('GRANT EXECUTE ON ROUTINE %s TO %s', routine::regprocedure, role)
+		FROM (SELECT role, array_agg(privilege) AS has FROM pg_temp.zklock_privileges WHERE NOT is_owner GROUP BY role) r
+			JOIN pg_temp.zklock_levels ON has @> privileges
+			JOIN pg_temp.zklock_new USING (level)
+	LOOP
+		EXECUTE command;
+	END LOOP;
+	UPDATE pg_init_privs SET initprivs = acl FROM pg_temp.zklock_initial i WHERE (classoid, objoid) = ('pg_proc'::regclass::oid, i.oid);
+
+	-- PostgreSQL 17 and later also record a dependency on each role in that list.
+	DELETE FROM pg_shdepend d USING pg_temp.zklock_initial i JOIN pg_proc p USING (oid)
+	WHERE d.dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
+		AND (d.classid, d.objid) = ('pg_proc'::regclass::oid, p.oid) AND d.deptype = 'i' AND d.refobjid <> p.proowner
+		AND d.refobjid NOT IN (SELECT grantee FROM aclexplode(i.acl));
+END $$;
+
+DROP VIEW pg_temp.zklock_privileges;
+DROP TABLE pg_temp.zklock_initial, pg_temp.zklock_levels, pg_temp.zklock_new;

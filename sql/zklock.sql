@@ -458,6 +458,36 @@ COMMENT ON COLUMN zk_jobs.retry_delay IS 'time from a failure to the next attemp
 COMMENT ON COLUMN zk_jobs.max_attempts IS 'failed attempts after which a tick is skipped';
 
 --
+-- Batches. "source" has no default, because an omitted server would purge a local table of the same name.
+--
+
+CREATE PROCEDURE zk_batch_move(source_table text, condition text, source text, destination text,
+	destination_table text DEFAULT NULL, chunk_rows integer DEFAULT 1000, chunk_delay interval DEFAULT NULL,
+	dry_run boolean DEFAULT false, resource text DEFAULT NULL)
+AS 'MODULE_PATHNAME', 'zkl_batch_move'
+LANGUAGE C;
+
+COMMENT ON PROCEDURE zk_batch_move(text, text, text, text, text, integer, interval, boolean, text) IS
+'move the rows that meet a condition to another table, in chunks; source and destination are foreign servers, or NULL for this database';
+
+CREATE PROCEDURE zk_batch_copy(source_table text, condition text, source text, destination text,
+	destination_table text DEFAULT NULL, chunk_rows integer DEFAULT 1000, chunk_delay interval DEFAULT NULL,
+	dry_run boolean DEFAULT false, resource text DEFAULT NULL, overwrite boolean DEFAULT false)
+AS 'MODULE_PATHNAME', 'zkl_batch_copy'
+LANGUAGE C;
+
+COMMENT ON PROCEDURE zk_batch_copy(text, text, text, text, text, integer, interval, boolean, text, boolean) IS
+'copy the rows that meet a condition and that the destination lacks, in chunks';
+
+CREATE PROCEDURE zk_batch_purge(source_table text, condition text, source text,
+	chunk_rows integer DEFAULT 1000, chunk_delay interval DEFAULT NULL, dry_run boolean DEFAULT false, resource text DEFAULT NULL)
+AS 'MODULE_PATHNAME', 'zkl_batch_purge'
+LANGUAGE C;
+
+COMMENT ON PROCEDURE zk_batch_purge(text, text, text, integer, interval, boolean, text) IS
+'delete the rows that meet a condition, in chunks';
+
+--
 -- Seeing and operating.
 --
 

@@ -106,6 +106,9 @@ static const Privilege privileges[] = {
 	{"zk_job_run_due", ACL_EXECUTE, LEVEL_JOB, VERSION(1, 2)},
 	{"zk_job_begin", ACL_EXECUTE, LEVEL_JOB, VERSION(1, 2)},
 	{"zk_job_end", ACL_EXECUTE, LEVEL_JOB, VERSION(1, 2)},
+	{"zk_batch_move", ACL_EXECUTE, LEVEL_JOB, VERSION(1, 7)},
+	{"zk_batch_copy", ACL_EXECUTE, LEVEL_JOB, VERSION(1, 7)},
+	{"zk_batch_purge", ACL_EXECUTE, LEVEL_JOB, VERSION(1, 7)},
 
 	{"zk_schedule_ticks", ACL_EXECUTE, LEVELS_ALL, VERSION(1, 2)},
 

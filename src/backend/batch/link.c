@@ -1,0 +1,354 @@
+/*-------------------------------------------------------------------------
+ *
+ * link.c
+ *	  Run SQL in this database or, through dblink, in another one.
+ *
+ * dblink connects, with its own rules for logins. Its functions are called directly, without SPI, so
+ * the backend holds no snapshot while it waits. The waiting is done here, because dblink's own ignores
+ * a cancel in older minor releases.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include <sys/socket.h>
+
+#include "catalog/pg_type.h"
+#include "commands/extension.h"
+#include "executor/executor.h"
+#include "executor/spi.h"
+#include "foreign/foreign.h"
+#include "miscadmin.h"
+#include "parser/parse_func.h"
+#include "storage/latch.h"
+#include "utils/acl.h"
+#include "utils/builtins.h"
+#include "utils/guc.h"
+#include "utils/lsyscache.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+#include "utils/tuplestore.h"
+#include "utils/wait_event.h"
+
+#include "backend/batch/link.h"
+#include "backend/batch/watchdog.h"
+#include "backend/guard/guard.h"
+#include "backend/lock/standby.h"
+#include "common/compat.h"
+
+#define CONNECT_SECONDS		"10"
+
+typedef struct Statement
+{
+	const char *sql;
+	ZklRows		rows;
+} Statement;
+
+enum
+{
+	CONNECT, DISCONNECT, SEND_QUERY, IS_BUSY, GET_RESULT, ERROR_MESSAGE
+};
+
+/* zkl_link_check() fills in the rest. All arguments are text. */
+static struct
+{
+	const char *name;
+	int			nargs;
+	FmgrInfo	function;
+}			dblink[] = {
+	[CONNECT] = {.name = "dblink_connect", .nargs = 2},
+	[DISCONNECT] = {.name = "dblink_disconnect", .nargs = 1},
+	[SEND_QUERY] = {.name = "dblink_send_query", .nargs = 2},
+	[IS_BUSY] = {.name = "dblink_is_busy", .nargs = 1},
+	[GET_RESULT] = {.name = "dblink_get_result", .nargs = 1},
+	[ERROR_MESSAGE] = {.name = "dblink_error_message", .nargs = 1}
+};
+
+/* "argument" is NULL for a function that takes only the name of the connection. */
+static Datum
+call_dblink(int which, const ZklLink *link, const char *argument, ReturnSetInfo *set)
+{
+	LOCAL_FCINFO(call, 2);
+	Datum		result;
+
+	InitFunctionCallInfoData(*call, &dblink[which].function, dblink[which].nargs, InvalidOid, NULL, (Node *) set);
+	call->args[0].value = CStringGetTextDatum(link->connection);
+	call->args[1].value = CStringGetTextDatum(argument != NULL ? argument : "");
+	call->args[0].isnull = call->args[1].isnull = false;
+	result = FunctionCallInvoke(call);
+	pfree(DatumGetPointer(call->args[0].value));
+	pfree(DatumGetPointer(call->args[1].value));
+	return result;
+}
+
+void
+zkl_link_check(const char *server)
+{
+	/* dblink would take an unknown name for a connection string. */
+	Oid			validator = GetForeignDataWrapper(GetForeignServerByName(server, false)->fdwid)->fdwvalidator;
+	const char *kind = OidIsValid(validator) ? get_func_name(validator) : "";
+	Oid			extension = get_extension_oid("dblink", true);
+	Oid			arguments[] = {TEXTOID, TEXTOID};
+	ZklLink		here = {0};
+	ZklRows    *schema;
+
+	if (strcmp(kind, "postgres_fdw_validator") != 0 && strcmp(kind, "dblink_fdw_validator") != 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
+				 errmsg("server \"%s\" does not belong to postgres_fdw or dblink_fdw", server)));
+	if (!OidIsValid(extension))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("a batch needs the extension dblink to connect to server \"%s\"", server),
+				 errhint("Run CREATE EXTENSION dblink in this database.")));
+	schema = zkl_link_add(&here, 1, psprintf("SELECT extnamespace FROM pg_catalog.pg_extension WHERE oid OPERATOR(pg_catalog.=) '%u'", extension));
+	zkl_link_run(&here);
+	for (int i = 0; i < lengthof(dblink); i++)
+	{
+		List	   *name = list_make2(makeString(get_namespace_name(atooid(schema->values[0][0]))), makeString(pstrdup(dblink[i].name)));
+		Oid			function = LookupFuncName(name, dblink[i].nargs, arguments, false);
+
+		if (!DatumGetBool(DirectFunctionCall2(has_function_privilege_id, ObjectIdGetDatum(function), CStringGetTextDatum("EXECUTE"))))
+			aclcheck_error(ACLCHECK_NO_PRIV, OBJECT_FUNCTION, dblink[i].name);
+		fmgr_info(function, &dblink[i].function);
+	}
+}
+
+static void
+end_connecting(bool had_default)
+{
+	zkl_watchdog_block(ZKL_SOCKET_NONE);
+	if (!had_default)
+		(void) unsetenv("PGCONNECT_TIMEOUT");
+}
+
+/* The environment supplies the default of connect_timeout, because dblink builds the connection string. */
+void
+zkl_link_open(ZklLink *link, const char *connection)
+{
+	ZklLink		opening = {.connection = connection};
+	bool		has_default = getenv("PGCONNECT_TIMEOUT") != NULL;
+
+	if (link->server == NULL)
+		return;
+	PG_TRY();
+	{
+		(void) setenv("PGCONNECT_TIMEOUT", CONNECT_SECONDS, 0);
+		zkl_watchdog_block(ZKL_SOCKET_NEW);
+		(void) call_dblink(CONNECT, &opening, link->server, NULL);
+		link->connection = connection;
+		link->socket = zkl_watchdog_new_socket();
+	}
+	PG_CATCH();
+	{
+		end_connecting(has_default);
+		PG_RE_THROW();
+	}
+	PG_END_TRY();
+	end_connecting(has_default);
+}
+
+void
+zkl_link_close(ZklLink *link)
+{
+	if (link->connection == NULL)
+		return;
+
+	/*
+	 * libpq sends a last message, for which a server that does not read may
+	 * have left no room.
+	 */
+	if (link->busy && link->socket != ZKL_SOCKET_NONE)
+		(void) shutdown(link->socket, SHUT_RDWR);
+	(void) call_dblink(DISCONNECT, link, NULL, NULL);
+	link->connection = NULL;
+}
+
+ZklRows *
+zkl_link_add(ZklLink *link, int ncolumns, const char *sql)
+{
+	Statement  *statement = palloc0(sizeof(Statement));
+
+	statement->sql = sql;
+	statement->rows.ncolumns = ncolumns;
+	link->statements = lappend(link->statements, statement);
+	return &statement->rows;
+}
+
+static void
+allocate_rows(ZklRows *rows, int64 nrows)
+{
+	rows->nrows = (int) nrows;
+	rows->values = palloc(nrows * sizeof(char **));
+	for (int row = 0; row < rows->nrows; row++)
+		rows->values[row] = palloc(rows->ncolumns * sizeof(char *));
+}
+
+static void
+run_here(Statement *statement)
+{
+	MemoryContext caller = CurrentMemoryContext;
+	ZklRows    *rows = &statement->rows;
+	int			result = SPI_execute(statement->sql, false, 0);
+
+	MemoryContextSwitchTo(caller);
+	if (result < 0)
+		elog(ERROR, "could not execute a statement of a batch: %s", SPI_result_code_string(result));
+	if (SPI_tuptable == NULL)
+		return;
+	allocate_rows(rows, (int64) SPI_tuptable->numvals);
+	for (int row = 0; row < rows->nrows; row++)
+		for (int column = 0; column < rows->ncolumns; column++)
+			rows->values[row][column] = SPI_getvalue(SPI_tuptable->vals[row], SPI_tuptable->tupdesc, column + 1);
+	SPI_freetuptable(SPI_tuptable);
+}
+
+static void
+await_result(const ZklLink *link)
+{
+	static uint32 wait_event = 0;
+	bool		known = link->socket != ZKL_SOCKET_NONE;
+
+	if (wait_event == 0)
+		wait_event = WaitEventExtensionNew("ZklockBatch");
+	while (DatumGetInt32(call_dblink(IS_BUSY, link, NULL, NULL)) != 0)
+	{
+		InvalidateCatalogSnapshotConditionally();
+		(void) WaitLatchOrSocket(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH | (known ? WL_SOCKET_READABLE : 0),
+								 link->socket, known ? 100 : 1, wait_event);
+		ResetLatch(MyLatch);
+		CHECK_FOR_INTERRUPTS();
+	}
+	CHECK_FOR_INTERRUPTS();
+}
+
+static TupleDesc
+text_columns(int ncolumns)
+{
+	Node	   *name = (Node *) makeString(pstrdup("value"));
+	List	   *names = NIL;
+	List	   *types = NIL;
+	List	   *modifiers = NIL;
+	List	   *collations = NIL;
+
+	for (int column = 0; column < ncolumns; column++)
+	{
+		names = lappend(names, name);
+		types = lappend_oid(types, TEXTOID);
+		modifiers = lappend_int(modifiers, -1);
+		collations = lappend_oid(collations, InvalidOid);
+	}
+	return BuildDescFromLists(names, types, modifiers, collations);
+}
+
+/* Reads the next result, or raises the error of the other server. */
+static void
+receive(const ZklLink *link, ZklRows *rows)
+{
+	ReturnSetInfo set = {.type = T_ReturnSetInfo, .allowedModes = SFRM_Materialize};
+	ExprContext context = {.type = T_ExprContext, .ecxt_per_query_memory = CurrentMemoryContext};
+	TupleTableSlot *slot;
+
+	set.econtext = &context;
+	set.expectedDesc = text_columns(rows->ncolumns);
+	await_result(link);
+	(void) call_dblink(GET_RESULT, link, NULL, &set);
+	if (set.setResult == NULL)
+		return;
+	allocate_rows(rows, tuplestore_tuple_count(set.setResult));
+	slot = MakeSingleTupleTableSlot(set.setDesc, &TTSOpsMinimalTuple);
+	for (int row = 0; tuplestore_gettupleslot(set.setResult, true, false, slot); row++)
+	{
+		slot_getallattrs(slot);
+		for (int column = 0; column < rows->ncolumns; column++)
+			rows->values[row][column] = slot->tts_isnull[column] ? NULL : TextDatumGetCString(slot->tts_values[column]);
+	}
+	ExecDropSingleTupleTableSlot(slot);
+	tuplestore_end(set.setResult);
+}
+
+static void
+run_there(ZklLink *link, const List *statements)
+{
+	StringInfoData sql;
+	ZklRows		end = {0};
+	ListCell   *cell;
+	bool		sent;
+
+	initStringInfo(&sql);
+	foreach(cell, statements)
+	{
+		appendStringInfoString(&sql, ((Statement *) lfirst(cell))->sql);
+		appendStringInfoString(&sql, ";\n");
+	}
+	link->busy = true;
+	zkl_watchdog_block(link->socket);
+	sent = DatumGetInt32(call_dblink(SEND_QUERY, link, sql.data, NULL)) != 0;
+	zkl_watchdog_block(ZKL_SOCKET_NONE);
+	if (!sent)
+		ereport(ERROR,
+				(errcode(ERRCODE_CONNECTION_FAILURE),
+				 errmsg_internal("%s", TextDatumGetCString(call_dblink(ERROR_MESSAGE, link, NULL, NULL)))));
+	foreach(cell, statements)
+	{
+		receive(link, &((Statement *) lfirst(cell))->rows);
+	}
+	receive(link, &end);
+	link->busy = false;
+}
+
+void
+zkl_link_run(ZklLink *link)
+{
+	List	   *statements = link->statements;
+	ListCell   *cell;
+
+	link->statements = NIL;
+	zkl_guard_check();
+	if (link->server != NULL && statements != NIL)
+	{
+		run_there(link, statements);
+		return;
+	}
+	foreach(cell, statements)
+	{
+		run_here(lfirst(cell));
+	}
+}
+
+void
+zkl_link_begin(ZklLink *link)
+{
+	if (link->server != NULL)
+		(void) zkl_link_add(link, 0, "BEGIN ISOLATION LEVEL READ COMMITTED");
+	else
+		SetConfigOption("transaction_isolation", "read committed", PGC_USERSET, PGC_S_SESSION);
+}
+
+void
+zkl_link_end(ZklLink *link, bool commit)
+{
+	XLogRecPtr	before = zkl_standby_watch();
+
+	Assert(link->statements == NIL);
+	if (link->server != NULL)
+	{
+		(void) zkl_link_add(link, 0, commit ? "COMMIT" : "ROLLBACK");
+		zkl_link_run(link);
+	}
+	else if (commit)
+		SPI_commit();
+	else
+		SPI_rollback();
+
+	/*
+	 * A cancel ends the wait for a standby with a mere WARNING. The source
+	 * must not commit after that.
+	 */
+	if (zkl_standby_lacks_commit(before))
+		ereport(ERROR,
+				(errcode(ERRCODE_QUERY_CANCELED),
+				 errmsg("canceling the batch, because a synchronous standby has not confirmed its commit")));
+}

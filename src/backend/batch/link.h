@@ -1,0 +1,67 @@
+/*-------------------------------------------------------------------------
+ *
+ * link.h
+ *	  Run SQL in this database or, through dblink, in another one.
+ *
+ * A link collects statements, and runs them with one round trip. All values are text. Results are
+ * allocated in the current memory context.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_LINK_H
+#define ZKL_LINK_H
+
+#include "nodes/pg_list.h"
+
+typedef struct ZklRows
+{
+	int			ncolumns;
+	int			nrows;
+	char	 ***values;			/* by row and column; NULL for a null */
+} ZklRows;
+
+static inline bool
+zkl_is_true(const char *value)
+{
+	return value != NULL && value[0] == 't';
+}
+
+typedef struct ZklLink
+{
+	const char *server;			/* foreign server; NULL for this database */
+	const char *connection;		/* dblink's name for it, while it is open */
+	int			socket;			/* of that connection, or -1 if unknown */
+	bool		busy;			/* an answer is outstanding */
+	List	   *statements;		/* not sent yet */
+} ZklLink;
+
+/* Raises an error unless dblink is installed and can connect to this foreign server. */
+extern void zkl_link_check(const char *server);
+
+/* Connects, unless the link is local. The caller must close the link, also after an error. */
+extern void zkl_link_open(ZklLink *link, const char *connection);
+
+/* Closes the connection, which rolls its transaction back. Waits for nothing, and raises no error. */
+extern void zkl_link_close(ZklLink *link);
+
+/*
+ * Adds a statement that returns this number of columns; 0 is for a command. zkl_link_run() fills in
+ * the result.
+ */
+extern ZklRows *zkl_link_add(ZklLink *link, int ncolumns, const char *sql);
+
+/* Runs the added statements. A local link needs a nonatomic SPI connection. */
+extern void zkl_link_run(ZklLink *link);
+
+/* Begins a READ COMMITTED transaction with the next statement. */
+extern void zkl_link_begin(ZklLink *link);
+
+/*
+ * Ends the transaction. No statement may be outstanding, so that a server that has not noticed the end
+ * of a connection cannot go on to commit.
+ */
+extern void zkl_link_end(ZklLink *link, bool commit);
+
+#endif							/* ZKL_LINK_H */

@@ -1,0 +1,238 @@
+/*-------------------------------------------------------------------------
+ *
+ * procedures.c
+ *	  CALL zk_batch_move, zk_batch_copy and zk_batch_purge: check the caller and the arguments.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "catalog/namespace.h"
+#include "executor/spi.h"
+#include "mb/pg_wchar.h"
+#include "parser/scanner.h"
+#include "utils/builtins.h"
+#include "utils/timestamp.h"
+#include "utils/varlena.h"
+
+#include "backend/args.h"
+#include "backend/batch/batch.h"
+#include "backend/batch/link.h"
+#include "backend/functions.h"
+#include "backend/guard/guard.h"
+#include "backend/lock/procedure.h"
+#include "backend/preconditions.h"
+
+/* The keys of a chunk are in memory before the source cuts it by size. */
+#define MAX_CHUNK_ROWS	10000
+
+enum
+{
+	ARG_SOURCE_TABLE,
+	ARG_CONDITION,
+	ARG_SOURCE,
+	ARG_DESTINATION,			/* zk_batch_purge lacks these two */
+	ARG_DESTINATION_TABLE,
+	ARG_CHUNK_ROWS,
+	ARG_CHUNK_DELAY,
+	ARG_DRY_RUN,
+	ARG_RESOURCE,
+	ARG_OVERWRITE
+};
+
+ZKL_SQL_FUNCTION(zkl_batch_move);
+ZKL_SQL_FUNCTION(zkl_batch_copy);
+ZKL_SQL_FUNCTION(zkl_batch_purge);
+
+static char *
+optional_text(FunctionCallInfo fcinfo, int argno)
+{
+	return PG_ARGISNULL(argno) ? NULL : text_to_cstring(PG_GETARG_TEXT_PP(argno));
+}
+
+/* Quoting also keeps a name that consists of digits from being taken for an OID. */
+static char *
+table_argument(FunctionCallInfo fcinfo, int argno)
+{
+	return NameListToQuotedString(textToQualifiedNameList(PG_GETARG_TEXT_PP(argno)));
+}
+
+/*
+ * The condition becomes a part of several statements, in parentheses, and must not reach beyond them. Only
+ * its tokens are checked, because the source can have a newer grammar.
+ */
+static void
+check_condition(const char *condition)
+{
+	core_yy_extra_type extra;
+	core_yyscan_t scanner = scanner_init(condition, &extra, &ScanKeywords, ScanKeywordTokens);
+	core_YYSTYPE value;
+	YYLTYPE		at;
+	int			token;
+	int			tokens = 0;
+	int			depth = 0;
+
+	while (depth >= 0 && (token = core_yylex(&value, &at, scanner)) != 0 && token != ';')
+	{
+		if (condition[at] == '$' && isdigit((unsigned char) condition[at + 1]))
+			ereport(ERROR,
+					(errcode(ERRCODE_UNDEFINED_PARAMETER),
+					 errmsg("the condition of a batch cannot have parameters"),
+					 errhint("Put the value into the text, as in format('at < %%L', $1).")));
+		depth += (token == '(') - (token == ')');
+		tokens++;
+	}
+	scanner_finish(scanner);
+	if (tokens == 0 || depth != 0 || token == ';')
+		ereport(ERROR,
+				(errcode(ERRCODE_SYNTAX_ERROR),
+				 errmsg("the condition of a batch must be one expression"),
+				 errhint("Specify the text that would follow WHERE, with balanced parentheses and no semicolon. For all rows, specify 'true'.")));
+}
+
+static void
+condition_context(void *condition)
+{
+	int			position = geterrposition();
+
+	/* A position would otherwise refer to the client's CALL. */
+	if (position > 0)
+	{
+		errposition(0);
+		internalerrposition(position);
+		internalerrquery(condition);
+	}
+}
+
+static void
+read_arguments(FunctionCallInfo fcinfo, ZklBatchRequest *request)
+{
+	int			shift = request->copies ? 0 : ARG_DESTINATION - ARG_CHUNK_ROWS;
+	ErrorContextCallback context = {.previous = error_context_stack, .callback = condition_context};
+
+	zkl_require_argument(fcinfo, ARG_SOURCE_TABLE, "source_table");
+	zkl_require_argument(fcinfo, ARG_CONDITION, "condition");
+	zkl_require_argument(fcinfo, ARG_CHUNK_ROWS + shift, "chunk_rows");
+	zkl_require_argument(fcinfo, ARG_DRY_RUN + shift, "dry_run");
+	request->procedure = fcinfo->flinfo->fn_oid;
+	request->source_table = table_argument(fcinfo, ARG_SOURCE_TABLE);
+	request->source = optional_text(fcinfo, ARG_SOURCE);
+	if (request->copies)
+	{
+		request->destination = optional_text(fcinfo, ARG_DESTINATION);
+		request->destination_table = table_argument(fcinfo, PG_ARGISNULL(ARG_DESTINATION_TABLE) ? ARG_SOURCE_TABLE : ARG_DESTINATION_TABLE);
+	}
+	request->chunk_rows = Min(PG_GETARG_INT32(ARG_CHUNK_ROWS + shift), MAX_CHUNK_ROWS);
+	if (!PG_ARGISNULL(ARG_CHUNK_DELAY + shift))
+		request->chunk_delay = zkl_interval_length(PG_GETARG_INTERVAL_P(ARG_CHUNK_DELAY + shift));
+	request->dry_run = PG_GETARG_BOOL(ARG_DRY_RUN + shift);
+	request->resource = optional_text(fcinfo, ARG_RESOURCE + shift);
+	if (request->chunk_rows < 1)
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("chunk_rows must be at least 1")));
+	if (request->chunk_delay < 0 || request->chunk_delay > USECS_PER_DAY)
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("chunk_delay must be between 0 and 1 day")));
+
+	request->condition = context.arg = optional_text(fcinfo, ARG_CONDITION);
+	error_context_stack = &context;
+	check_condition(request->condition);
+	error_context_stack = context.previous;
+}
+
+/* Returns the lock of the job that this backend runs, or NULL. Of nested jobs, the inner one has the higher token. */
+static const ZklHold *
+running_job(void)
+{
+	const ZklHold *job = NULL;
+
+	for (int i = 0; i < zkl_nholds; i++)
+		if ((zkl_holds[i].of_job || zkl_holds[i].job_tick != 0) && (job == NULL || zkl_holds[i].token > job->token))
+			job = &zkl_holds[i];
+	return job;
+}
+
+static void
+choose_token(ZklBatchRequest *request, const char *procedure)
+{
+	const ZklHold *job = running_job();
+	char		name[ZKL_NAME_MAX + 1];
+
+	if (request->resource == NULL && job == NULL)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("%s needs a lock, and this backend runs no job", procedure),
+				 errhint("Call it in the command of zk_job_run_due. Or acquire a lock with zk_lock_acquire, and name it in the argument \"resource\".")));
+	if (request->resource == NULL)
+		request->resource = pstrdup(pg_any_to_server(job->name, strlen(job->name), PG_UTF8));
+	zkl_check_resource(request->resource, name);
+	request->token = zkl_guard_fencing_token(name, true);
+}
+
+static Datum
+call(FunctionCallInfo fcinfo, const char *procedure, ZklBatchRequest *request)
+{
+	const ZklHold *job = running_job();
+
+	zkl_refuse_wrong_process();
+	read_arguments(fcinfo, request);
+
+	/* Only a job with a target has a transaction-level lock. */
+	if (job != NULL && job->backend_count == 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_ACTIVE_SQL_TRANSACTION),
+				 errmsg("%s cannot run in a job with a target", procedure),
+				 errdetail("The procedure commits each chunk, and such a job runs in one transaction."),
+				 errhint("Schedule the job with the mode \"retry\", and omit the argument \"target\".")));
+	zkl_procedure_check_commit(fcinfo, procedure, NULL);
+	if (request->dry_run)
+		request->resource = NULL;
+	else
+		choose_token(request, procedure);
+
+	(void) SPI_connect_ext(SPI_OPT_NONATOMIC);
+	if (request->source != NULL)
+		zkl_link_check(request->source);
+	if (request->destination != NULL)
+		zkl_link_check(request->destination);
+	zkl_procedure_commit_as_caller(procedure);
+	zkl_batch_run(request);
+	(void) SPI_finish();
+	PG_RETURN_VOID();
+}
+
+/*
+ * zk_batch_move(source_table text, condition text, source text, destination text, destination_table text,
+ * chunk_rows integer, chunk_delay interval, dry_run boolean, resource text)
+ */
+Datum
+zkl_batch_move(PG_FUNCTION_ARGS)
+{
+	ZklBatchRequest request = {.deletes = true, .copies = true};
+
+	return call(fcinfo, "zk_batch_move", &request);
+}
+
+/* zk_batch_copy: the same, and overwrite boolean */
+Datum
+zkl_batch_copy(PG_FUNCTION_ARGS)
+{
+	ZklBatchRequest request = {.copies = true};
+
+	zkl_require_argument(fcinfo, ARG_OVERWRITE, "overwrite");
+	request.overwrites = PG_GETARG_BOOL(ARG_OVERWRITE);
+	return call(fcinfo, "zk_batch_copy", &request);
+}
+
+/* zk_batch_purge: the same as zk_batch_move, without destination and destination_table */
+Datum
+zkl_batch_purge(PG_FUNCTION_ARGS)
+{
+	ZklBatchRequest request = {.deletes = true};
+
+	return call(fcinfo, "zk_batch_purge", &request);
+}
