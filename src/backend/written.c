@@ -37,6 +37,8 @@
 #include "utils/rel.h"
 #include "utils/syscache.h"
 
+#include "backend/holds.h"
+#include "backend/unsafe_move.h"
 #include "backend/written.h"
 #include "common/compat.h"
 
@@ -50,8 +52,11 @@ static struct
 {
 	Oid			oid;
 	bool		is_dblink;
+	bool		connects_unnamed;
 }			known_functions[KNOWN_FUNCTIONS];
 static bool callback_registered = false;
+
+uint64		zkl_unnamed_dblink_connects = 0;
 
 /* In this transaction: LISTEN or UNLISTEN was run; a notification may have been sent. */
 static bool listened = false;
@@ -120,6 +125,7 @@ zkl_written_note_notify(void)
 void
 zkl_written_forget(void)
 {
+	zkl_unsafe_move_forget();
 	zkl_written_elsewhere = ZKL_WRITTEN_NOTHING;
 	listened = notified = false;
 }
@@ -309,6 +315,8 @@ zkl_written_note_plan(const PlannedStmt *stmt)
 	}
 	if (foreign)
 		note_foreign_writes(stmt);
+	if (zkl_nholds > 0 && zkl_writes(stmt))
+		zkl_unsafe_move_note(stmt);
 	if (strongest > AccessShareLock)
 		note_custom_scans(stmt, strongest > RowShareLock);
 	return foreign;
@@ -460,15 +468,20 @@ note_user_function(Oid function)
 		Oid			extension = may_be_dblink(function) ?
 			getExtensionOfObject(ProcedureRelationId, function) : InvalidOid;
 		char	   *name = OidIsValid(extension) ? get_extension_name(extension) : NULL;
+		bool		connects_unnamed = name != NULL && get_func_nargs(function) == 1 &&
+			strncmp(get_func_name(function), "dblink_connect", 14) == 0;
 
 		/* the lookup may have called forget_functions() */
 		known_functions[place].oid = function;
+		known_functions[place].connects_unnamed = connects_unnamed;
 		known_functions[place].is_dblink = name != NULL && strcmp(name, "dblink") == 0;
 		if (name != NULL)
 			pfree(name);
 	}
-	if (known_functions[place].is_dblink)
-		zkl_written_elsewhere = ZKL_WRITTEN_FAR;
+	if (!known_functions[place].is_dblink)
+		return;
+	zkl_written_elsewhere = ZKL_WRITTEN_FAR;
+	zkl_unnamed_dblink_connects += known_functions[place].connects_unnamed;
 }
 
 /* Most statements call built-in functions only, so the lookup is kept out of line. */
@@ -477,6 +490,6 @@ zkl_written_note_function(Oid function)
 {
 	if (function == F_PG_NOTIFY)
 		notified = true;
-	else if (function >= FirstNormalObjectId && zkl_written_elsewhere != ZKL_WRITTEN_FAR)
+	else if (function >= FirstNormalObjectId)
 		note_user_function(function);
 }

@@ -85,6 +85,9 @@ extern void zkl_written_note_notify(void);
 /* A foreign data wrapper was used for the first time, and may have registered callbacks: see commit.c. */
 extern bool zkl_written_new_wrapper;
 
+/* Counts the calls of dblink_connect without a name. dblink does not show that connection. */
+extern uint64 zkl_unnamed_dblink_connects;
+
 /* The transaction is over. */
 extern void zkl_written_forget(void);
 

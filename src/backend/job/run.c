@@ -37,6 +37,7 @@
 #include "backend/functions.h"
 #include "backend/job/attempt.h"
 #include "backend/job/command.h"
+#include "backend/job/dblinks.h"
 #include "backend/job/mistakes.h"
 #include "backend/job/schedule.h"
 #include "backend/job/target.h"
@@ -69,6 +70,7 @@ typedef struct Run
 	ZklAttempt	attempt;		/* of the current round */
 	ZklCommand	command;
 	ZklSession *session;
+	ZklDblinks	dblinks;		/* before the command of an unfinished tick */
 	int			conflicts;		/* since the last completed tick */
 	TimestampTz refused;		/* the target has refused this tick, or
 								 * DT_NOBEGIN */
@@ -121,8 +123,17 @@ keep_lock(const ZklAttempt *attempt)
 }
 
 static void
+execute_command(Run *run)
+{
+	run->dblinks = zkl_dblinks_list();
+	zkl_command_execute(&run->command, run->attempt.call.plan.tick, run->session);
+}
+
+static void
 complete_round(Run *run)
 {
+	run->dblinks.is_taken = false;
+
 	/* A fixed horizon lets a job that is slower than its period return. */
 	if (run->done == DT_NOBEGIN)
 		run->attempt.call.horizon = run->attempt.call.now;
@@ -224,7 +235,7 @@ run_with_target(Run *run)
 						timestamptz_to_str(run->done)),
 				 errhint("Check whether the ticks of the job were reset during this call, or the target failed over.")));
 	zkl_present_confirm_at_commit(attempt->target, attempt->name, attempt->call.token, attempt->call.plan.tick);
-	zkl_command_execute(&run->command, attempt->call.plan.tick, run->session);
+	execute_command(run);
 	zkl_target_refuse_other_writes(attempt->target, attempt->name);
 	keep_lock(attempt);
 	SPI_commit();
@@ -246,7 +257,7 @@ run_without_target(Run *run)
 
 	/* The first snapshot of the command must be newer than the lock. */
 	SPI_commit();
-	zkl_command_execute(&run->command, attempt->call.plan.tick, run->session);
+	execute_command(run);
 	SPI_commit();
 	zkl_tick_complete(attempt->claim);
 	complete_round(run);
@@ -313,6 +324,7 @@ run_round(Run *run)
 		bool		between_ticks = done_before != DT_NOBEGIN && run->done == done_before && !attempt->call.started;
 		ErrorData  *error = zkl_attempt_abort(attempt, context, NULL);
 
+		zkl_dblinks_close_others(&run->dblinks);
 		zkl_session_abort_tick(run->session);
 		if (!between_ticks || error->sqlerrcode == ERRCODE_QUERY_CANCELED)
 		{
