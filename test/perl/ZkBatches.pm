@@ -1,4 +1,4 @@
-# ZkBatches - run the recipes of doc/batches.md, interrupt them, and compare the final rows.
+# ZkBatches - run the procedures and the jobs of doc/batches.md, interrupt them, and compare the final rows.
 #
 # A "step" is a writing statement or the commit of written rows. Triggers number the steps in each database.
 # A "trial" runs two ticks of a recipe, holds it at one step, and causes one fault there. An application
@@ -19,7 +19,7 @@ use Test::More;
 use ZkManual qw(blocks_of check_output reader_session);
 use ZkTest;
 
-our @EXPORT_OK = qw(set_up tear_down guide recipe trial interruptions check_recipes);
+our @EXPORT_OK = qw(set_up tear_down guide twice recipe trial interruptions check_recipes);
 
 my %block = map { ($_->{name} => $_) } blocks_of('doc/batches.md');
 my %database = (src => 'live', dst => 'archive', dst2 => 'mirror', here => 'postgres');
@@ -31,6 +31,9 @@ my %minutes = (1 => -600, 2 => -660, 3 => -540, 4 => -2, 5 => -1, 6 => 300, 7 =>
 my @arrivals = ([ 6, 7 ], [8]);    # during each tick
 
 sub guide { my ($name) = @_; return $block{$name}{text} // croak "the guide has no block $name"; }
+
+# Adds the statements for a second destination.
+sub twice { my ($sql) = @_; return $sql . $sql =~ s/\b(dst|send|send_day)\b/${1}2/gr; }
 
 sub run
 {
@@ -49,8 +52,13 @@ SET session_replication_role = replica;
 SET search_path = public, here;
 CREATE SEQUENCE step MINVALUE 0;
 CREATE SEQUENCE hold_at MINVALUE 0;
-CREATE FUNCTION count_step() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
+CREATE FUNCTION count_step() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET lock_timeout = 0 AS $$
 BEGIN
+	-- The procedures make all constraints immediate.
+	IF TG_NAME = 'before_write' THEN
+		SET CONSTRAINTS ALL DEFERRED;
+		RETURN NULL;
+	END IF;
 	IF TG_NAME = 'at_commit' THEN
 		IF current_setting('test.counted', true) = 'yes' THEN
 			RETURN NULL;
@@ -61,11 +69,10 @@ BEGIN
 		PERFORM pg_advisory_xact_lock_shared(1);
 	END IF;
 	RETURN NULL;
-END $$;
--- The key would hide repeated rows.
-ALTER TABLE item DROP CONSTRAINT item_pkey
+END $$
 END
 	run($session, <<"END") foreach @tables;
+CREATE TRIGGER before_write BEFORE INSERT OR DELETE ON $_ EXECUTE FUNCTION count_step();
 CREATE TRIGGER at_write AFTER INSERT OR DELETE ON $_ EXECUTE FUNCTION count_step();
 CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT OR DELETE ON $_ INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION count_step()
 END
@@ -84,26 +91,31 @@ sub set_up
 
 	my $reader = reader_session($node, 'postgres');
 	my $follow = sub { check_output($block{$_}, $reader->query(guide($_)), "block $_") foreach @_ };
-	$follow->(qw(databases source destination role import-source import-destination schedule move run));
-	run($reader, "RESET ROLE; CREATE DATABASE mirror;\n\\connect mirror\n" . guide('destination'));
-	run($reader, guide('import-destination') =~ s/archive/mirror/gr =~ s/\bdst\b/dst2/gr);
-	$follow->('fan-out-schedule');
-	run($reader, 'SET ROLE batch');
-	$follow->(qw(fan-out fan-out-run));
+	$follow->(qw(databases source destination servers schedule dry-run run));
+	is(join(' ', map { sql($node, 'SELECT count(*) FROM item', $_) } qw(live archive)), '1 2500', 'the example moves the old rows');
+	run($reader, 'RESET ROLE');
+	$follow->(qw(import fan-out fan-out-run));
+	run($reader, "RESET ROLE; CREATE DATABASE mirror;\n\\connect mirror\n" . guide('destination') . <<"END");
+CREATE SERVER mirror FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '127.0.0.1', port '@{[ $node->port ]}', dbname 'mirror');
+CREATE USER MAPPING FOR PUBLIC SERVER mirror OPTIONS (user 'batch', password 'change me');
+CREATE SCHEMA dst2 AUTHORIZATION batch;
+IMPORT FOREIGN SCHEMA public LIMIT TO (item, zk_fence_remote) FROM SERVER mirror INTO dst2;
+GRANT ALL ON ALL TABLES IN SCHEMA dst2 TO batch
+END
 	$reader->quit;
 
 	%admin = map { ($_ => ZkTest::Session->new($node, database => $database{$_})) } keys %database;
 	%writer = map { ($_ => ZkTest::Session->new($node, database => $database{$_})) } qw(src here);
 	run($_, 'SET session_replication_role = replica; SET search_path = public, here') foreach values %writer;
-	run($admin{dst}, 'CREATE TABLE stage (LIKE item); CREATE TABLE total (day timestamptz, amount numeric); GRANT ALL ON stage, total TO batch');
+	run($admin{dst}, 'CREATE TABLE total (day timestamptz, amount numeric); GRANT ALL ON total TO batch');
 	run($admin{here}, <<'END');
 SELECT zk_grant('batch', 'fence');
 CREATE SCHEMA here AUTHORIZATION batch CREATE TABLE item (LIKE src.item, PRIMARY KEY (id));
 SET ROLE batch;
-IMPORT FOREIGN SCHEMA public LIMIT TO (stage, total) FROM SERVER archive INTO dst;
+IMPORT FOREIGN SCHEMA public LIMIT TO (total) FROM SERVER archive INTO dst;
 RESET ROLE
 END
-	add_triggers($admin{$_}, 'item', $_ eq 'dst' ? qw(stage total) : ()) foreach keys %admin;
+	add_triggers($admin{$_}, 'item', $_ eq 'dst' ? 'total' : ()) foreach keys %admin;
 	$caller = ZkTest::Session->new($node, user => 'batch');
 	return $node;
 }
@@ -124,16 +136,28 @@ sub tear_down
 #	target		it has mode target
 #	command		instead of a call of its first procedure
 #	calls		instead of the call of one job
+#	keyed		the tables keep their primary keys, which would otherwise hide repeated rows
 sub recipe
 {
 	my ($name, %options) = @_;
 	my %recipe = (from => 'src', to => ['dst'], %options);
 	my %schema = (src => $recipe{from}, dst => $recipe{to}[0]);
-	$recipe{sql} = ($recipe{sql} // guide($name)) =~ s/\b(src|dst)\./$schema{$1}./gr =~ s/PERFORM zk_fence_present\('here.*?;//gr
-	  =~ s/LIMIT 1000/LIMIT 2/gr =~ s/CREATE PROCEDURE/CREATE OR REPLACE PROCEDURE/gr;
+	$recipe{sql} = ($recipe{sql} // guide($name)) =~ s/\b(src|dst)\./$schema{$1}./gr =~ s/CREATE PROCEDURE/CREATE OR REPLACE PROCEDURE/gr;
 	$recipe{command} //= 'CALL ' . ($recipe{sql} =~ /PROCEDURE (\w+)/)[0] . '($1)';
-	$recipe{calls} //= [ "CALL zk_job_run_due('$name', '$recipe{command}'" . ($recipe{target} ? ", 'dst.zk_fence_remote')" : ')') ];
+	$recipe{calls} //= [ "CALL zk_job_run_due('$name', \$job\$$recipe{command}\$job\$" . ($recipe{target} ? ", 'dst.zk_fence_remote')" : ')') ];
 	return \%recipe;
+}
+
+# built_in($procedure, $from, $to): a recipe that calls zk_batch_$procedure.
+sub built_in
+{
+	my ($procedure, @places) = @_;
+	my $removes = $procedure ne 'copy';
+	my @arguments = map { $_ eq 'here' ? 'NULL' : "'$database{$_}'" } @places;
+	my @tables = map { $_ eq 'here' ? q{'here.item'} : q{'item'} } @places;
+	my $condition = q{format('at < %L', $1} . ($removes ? q{ - interval '30 days')} : ')');
+	return recipe($procedure, sql => '', keyed => 1, removes => $removes, from => $places[0], to => [ @places[ 1 .. $#places ] ],
+		command => "CALL zk_batch_$procedure(" . join(', ', shift @tables, $condition, @arguments, @tables, 'chunk_rows => 2') . ')');
 }
 
 sub job_of { my ($call) = @_; return ($call =~ /'(.*?)'/)[0]; }
@@ -158,7 +182,7 @@ my %faults = (
 
 	# All other remote databases end their connections.
 	disconnect => sub {
-		run($admin{here}, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'postgres_fdw' AND pid <> $_[1]");
+		run($admin{here}, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE client_addr IS NOT NULL AND pid <> $_[1]");
 	},
 
 	# The next attempt begins before the held step ends.
@@ -201,8 +225,9 @@ sub prepare_trial
 	my ($recipe) = @_;
 	my @jobs = map { job_of($_) } @{ $recipe->{calls} };
 	my $reset = join '', map { "SELECT zk_fence_once_reset('$_');" } @jobs;
-	run($_, "$reset DELETE FROM item; SELECT setval('step', 0), setval('hold_at', 0)") foreach values %admin;
-	run($admin{dst}, 'DELETE FROM total; DELETE FROM stage');
+	my $key = 'ALTER TABLE item DROP CONSTRAINT IF EXISTS item_pkey' . ($recipe->{keyed} ? ', ADD PRIMARY KEY (id)' : '');
+	run($_, "$reset DELETE FROM item; $key; SELECT setval('step', 0), setval('hold_at', 0)") foreach values %admin;
+	run($admin{dst}, 'DELETE FROM total');
 	run($admin{here}, "SELECT zk_tick_reset('$_')") foreach @jobs;
 	run($caller, $recipe->{sql});
 	run($writer{ $recipe->{from} }, insert_rows($recipe, 1, 2, 3, 5) . 'BEGIN;' . insert_rows($recipe, 4));
@@ -271,20 +296,17 @@ sub interruptions
 sub check_recipes
 {
 	my ($sample) = @_;
-	my $second_destination = guide('one-job') =~ s/\b(dst|send_once|send_day)\b/${1}2/gr;
 	my %recipes = (
-		'purge' => recipe('purge', removes => 1, to => []),
-		'local purge' => recipe('purge', removes => 1, from => 'here', to => []),
-		'move' => recipe('move', removes => 1),
-		'move in' => recipe('move', removes => 1, to => ['here']),
-		'move out' => recipe('move', removes => 1, from => 'here'),
-		'fan-out' => recipe('fan-out', target => 1, to => [qw(dst dst2)], calls => [ split /;\n/, guide('fan-out-run') ]),
-		'one job' => recipe('one-job', sql => guide('one-job') . $second_destination, to => [qw(dst dst2)],
-			command => 'CALL send_once($1); CALL send_once2($1)'),
+		'purge' => built_in(qw(purge src)),
+		'local purge' => built_in(qw(purge here)),
+		'move' => built_in(qw(move src dst)),
+		'move in' => built_in(qw(move src here)),
+		'move out' => built_in(qw(move here dst)),
+		'copy' => built_in(qw(copy src dst)),
+		'copy in' => built_in(qw(copy src here)),
+		'fan-out' => recipe('fan-out', sql => twice(guide('fan-out')), target => 1, to => [qw(dst dst2)], calls => [ split /;\n/, twice(guide('fan-out-run')) ]),
 		'watermark' => recipe('watermark', target => 1),
-		'resume' => recipe('resume'),
-		'roll-up' => recipe('roll-up', target => 1, sums => 1),
-		'staging' => recipe('staging'));
+		'roll-up' => recipe('roll-up', target => 1, sums => 1));
 	srand($ENV{BATCH_SEED} // 1);
 	foreach my $name (sort keys %recipes)
 	{

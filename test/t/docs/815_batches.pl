@@ -1,5 +1,5 @@
-# The recipes of doc/batches.md leave the right rows after a sample of interruptions, and the forms that
-# the guide warns of do not. 817_batches_all_steps tries every interruption.
+# The procedures and jobs of doc/batches.md leave the right rows after a sample of interruptions, and the
+# forms that the guide warns of do not. 817_batches_all_steps tries every interruption.
 #
 # Either coordinator will do.
 
@@ -8,7 +8,7 @@ use warnings;
 
 use List::Util qw(first);
 use Test::More;
-use ZkBatches qw(set_up tear_down guide recipe trial interruptions check_recipes);
+use ZkBatches qw(set_up tear_down guide twice recipe trial interruptions check_recipes);
 use ZkTest;
 
 my $node = set_up();
@@ -29,48 +29,84 @@ sub goes_wrong
 my $repeated = qr/has \([^)]*\b(\d\|\d+) \1\b/;
 goes_wrong('the obvious move destroys rows', recipe('move', sql => procedure(guide('unsafe-move')), removes => 1, to => ['here']),
 	'break', qr/^here has \((?!1\|)/);
-goes_wrong('zk_fence_once around chunks skips rows',
-	recipe('purge', removes => 1, from => 'here', to => [],
-		sql => procedure(q{IF zk_fence_once('purge', tick, zk_fencing_token('purge')) THEN CALL purge_items(tick); END IF;}) . guide('purge')),
-	'error', qr/^here has \([1-7]\|/);
+goes_wrong('zk_fence_once around chunks skips rows', recipe('purge', removes => 1, from => 'here', to => [], sql => procedure(<<'END')), 'error', qr/^here has \([1-7]\|/);
+IF zk_fence_once('purge', tick, zk_fencing_token('purge')) THEN
+	LOOP
+		DELETE FROM src.item WHERE id IN (SELECT id FROM src.item WHERE at < tick - interval '30 days' LIMIT 2);
+		EXIT WHEN NOT FOUND;
+		COMMIT;
+	END LOOP;
+END IF;
+END
 goes_wrong('one transaction for two destinations repeats rows',
 	recipe('both', sql => procedure('CALL send_day(tick); CALL send_day2(tick);'), to => [qw(dst dst2)]), 'error', $repeated);
-goes_wrong('chunks without a token repeat rows', recipe('resume', sql => guide('resume') =~ s/PERFORM zk_fence_present.*//r), 'overtake', $repeated);
+
+my $loop = procedure(<<'END');
+LOOP
+	PERFORM zk_fence_present('dst.zk_fence_remote', 'loop');
+	INSERT INTO dst.item SELECT * FROM src.item WHERE id > (SELECT coalesce(max(id), 0) FROM dst.item)
+		AND id <= (SELECT max(id) FROM src.item WHERE at < tick - interval '10 minutes') ORDER BY id LIMIT 2;
+	EXIT WHEN NOT FOUND;
+	COMMIT;
+END LOOP;
+END
+goes_wrong('a loop without a token repeats rows', recipe('loop', sql => $loop =~ s/PERFORM zk_fence_present.*//r), 'overtake', $repeated);
+my $fenced = recipe('loop', sql => $loop);
+is(join('', trial($fenced), map { trial($fenced, @$_) } interruptions('overtake')), '', 'one with a token does not');
 like(trial(recipe('watermark', target => 1, sql => guide('watermark') =~ s/10 minutes/0/r)), qr/^dst has \(1\|2 2\|4 3\|8 5\|/,
 	'a watermark without a margin misses a row that commits late');
 
-# Runs the move on new tables. Returns its messages, and the ids in the source and in the destination.
-sub move_between
+# The guide's other blocks on partitions, a composite key, a timestamp in UTC and another order of columns. The
+# session has another time zone. Row 3 is from the day before the tick in UTC, and row 2 in that zone.
+my $tick = q{'2020-01-02 02:00Z'};
+sub new_tables
 {
-	my ($source, $destination) = @_;
-	my $create = 'DROP TABLE item; CREATE TABLE item %s; GRANT ALL ON item TO batch;';
-	sql($node, sprintf($create, $source) . q{INSERT INTO item VALUES (1, 1.25, '2020-01-01'), (2, 2, now())}, 'live');
-	sql($node, sprintf($create, $destination), 'archive');
-	my (undef, undef, $messages) = $node->psql('postgres', <<'END' . guide('move') . 'CALL move_items(now())', extra_params => [qw(-U batch)]);
-DROP PROCEDURE move_items;
+	my $create = <<"END";
+DROP TABLE IF EXISTS item, line CASCADE;
+CREATE TABLE item (%s, PRIMARY KEY (id, at)) PARTITION BY HASH (id);
+CREATE TABLE odd PARTITION OF item FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+CREATE TABLE even PARTITION OF item FOR VALUES WITH (MODULUS 2, REMAINDER 1);
+CREATE TABLE line (id int PRIMARY KEY, item bigint, at timestamp, FOREIGN KEY (item, at) REFERENCES item ON DELETE CASCADE);
+GRANT ALL ON item, line TO batch;
+END
+	sql($node, sprintf($create, 'at timestamp, amount numeric, id bigint'), 'archive');
+	sql($node, sprintf($create, 'id bigint, amount numeric, at timestamp') . <<'END', 'live');
+INSERT INTO item VALUES (1, 10, '2019-01-01'), (2, 20, '2019-12-31 20:00'), (3, 30, '2020-01-01 20:00'), (4, 40, '2020-01-02 01:55');
+INSERT INTO line SELECT id, id, at FROM item
+END
+	return;
+}
+
+# Runs a block's procedure, and returns the result of a query in the source and in the destination.
+sub result_of
+{
+	my ($block, $query) = @_;
+	my ($procedure) = guide($block) =~ /PROCEDURE (\w+)/;
+	new_tables();
+	$node->safe_psql('postgres', <<"END", extra_params => [qw(-U batch)]);
 DROP FOREIGN TABLE src.item, dst.item;
 IMPORT FOREIGN SCHEMA public LIMIT TO (item) FROM SERVER live INTO src;
 IMPORT FOREIGN SCHEMA public LIMIT TO (item) FROM SERVER archive INTO dst;
-SELECT zk_lock_acquire('move');
+DROP PROCEDURE IF EXISTS $procedure;
+@{[ guide($block) ]}
+SET timezone = 'Asia/Tokyo';
+CALL zk_job_run('$block/types', \$\$CALL $procedure($tick)\$\$, '1 year', '2020-01-01', 'UTC')
 END
-	return join ' ', $messages, map { sql($node, 'SELECT ARRAY(SELECT id FROM item ORDER BY id)', $_) } qw(live archive);
+	return join ' / ', map { sql($node, $query, $_) =~ s/\n/ /gr } qw(live archive);
 }
 
-my $columns = '(id bigint, amount numeric, at timestamptz)';
-my $discard = q{; CREATE OR REPLACE FUNCTION discard() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
-	CREATE TRIGGER discard BEFORE %s ON item FOR EACH ROW EXECUTE FUNCTION discard()};
-my %different = (
-	'has another column' => '(id bigint, amount numeric, at timestamptz, note text)',
-	'rounds a value' => '(id bigint, amount numeric(9, 1), at timestamptz)',
-	'has another order of columns' => '(amount numeric, id bigint, at timestamptz)',
-	'discards rows' => $columns . sprintf($discard, 'INSERT'));
-like(move_between($columns, $different{$_}), qr/ERROR:  the copies in dst.item differ.* \{1,2\} \{\}\z/s, "the move fails if the destination $_")
-  foreach sort keys %different;
-like(move_between($columns, '(id bigint, amount numeric)'), qr/ERROR:  INSERT has more expressions.* \{1,2\} \{\}\z/s, 'or lacks a column');
-like(move_between($columns . sprintf($discard, 'DELETE'), $columns), qr/ERROR:  the copied rows could not be deleted.* \{1,2\} \{1\}\z/s,
-	'or if the source keeps its rows');
-is(move_between("$columns PARTITION BY LIST (id); CREATE TABLE one PARTITION OF item FOR VALUES IN (1); CREATE TABLE rest PARTITION OF item DEFAULT", $columns),
-	' {2} {1}', 'a partitioned source loses only the moved row');
+my $items = 'SELECT id, amount FROM item ORDER BY id';
+is(result_of('fan-out', $items), '1|10 2|20 3|30 4|40 / 3|30', 'the fan-out sends the day in UTC');
+is(result_of('watermark', $items), '1|10 2|20 3|30 4|40 / 1|10 2|20 3|30', 'the watermark keeps its margin');
+sql($node, 'DELETE FROM total', 'archive');
+result_of('roll-up', $items);
+is(sql($node, 'TABLE total', 'archive'), '2020-01-01 00:00:00+00|30', 'the roll-up adds that day up');
+is(result_of('children', 'SELECT i.id, l.id FROM item i FULL JOIN line l ON l.item = i.id ORDER BY 1'), '2|2 3|3 4|4 / 1|1', 'a parent moves with its child');
+
+# The guide's warning. Row 1 has the ctid of a row in the other partition.
+new_tables();
+$node->safe_psql('postgres', q{DELETE FROM src.item WHERE at < '2019-06-01'::timestamptz}, extra_params => [qw(-U batch)]);
+cmp_ok(sql($node, 'SELECT count(*) FROM item', 'live'), '<', 3, 'a DELETE through postgres_fdw hits another partition');
 
 tear_down();
 done_testing();

@@ -1,4 +1,4 @@
-# Each recipe of doc/batches.md leaves the right rows after each fault at each write and commit.
+# Each procedure and job of doc/batches.md leaves the right rows after each fault at each write and commit.
 #
 # Either coordinator will do.
 # Tier: long.
