@@ -41,6 +41,9 @@
 
 #define PROGRESS_PERIOD		ZKL_MS(10000)
 
+/* The most keys that are in memory, and therefore in one chunk. */
+#define MAX_KEYS			10000
+
 /* How often one chunk is tried if the definition of a table keeps changing. */
 #define MAX_TRIES			5
 
@@ -210,9 +213,8 @@ list_rows(Batch *batch)
  */
 
 static void
-begin_writing(const Batch *batch, const ZklSide *side)
+present_token(const Batch *batch, const ZklSide *side)
 {
-	zkl_side_begin(side);
 	zkl_side_present(side, batch->request->procedure, encode(batch, batch->request->resource), batch->request->token);
 }
 
@@ -294,11 +296,11 @@ note_difference(Batch *batch, const ZklRows *rows, char **found)
 }
 
 /*
- * Step 2, in an open transaction. Removes the rows whose copies differ from "rows". Returns the number
- * of written rows, or -1 if the table was altered.
+ * Step 2, without its commit. With "begins", it needs a transaction of its own. Removes the rows whose
+ * copies differ from "rows". Returns the number of written rows, or -1 if the table was altered.
  */
 static int64
-put_rows(Batch *batch, ZklRows *rows)
+put_rows(Batch *batch, ZklRows *rows, bool begins)
 {
 	const ZklSide *destination = &batch->destination;
 	bool	   *differs = palloc0(rows->nrows + 1);
@@ -306,12 +308,17 @@ put_rows(Batch *batch, ZklRows *rows)
 	ZklRows    *different;
 	ZklRows    *version;
 
-	/* The log of an error has all statements of its round trip. */
-	zkl_side_run(destination);
+	if (begins)
+		zkl_side_begin(destination);
+	else
+		zkl_side_set_neutral(destination, false);
 	zkl_plan_add_chunk(destination, rows, ZKL_READ_VALUES, list_length(batch->source.table.columns));
-	zkl_side_set_neutral(destination, false);
-	zkl_side_run(destination);
 
+	/* The log of an error has all statements of its round trip. */
+	if (destination->link->server != NULL)
+		zkl_side_run(destination);
+	if (begins)
+		present_token(batch, destination);
 	written = zkl_link_add(destination->link, 1, batch->plan.insert);
 	zkl_side_set_neutral(destination, true);
 	different = zkl_link_add(destination->link, 2, batch->plan.compare);
@@ -334,13 +341,9 @@ move_rows(Batch *batch, ZklRows *rows)
 {
 	bool		is_separate = batch->destination.link != batch->source.link;
 	int			count = rows->nrows;
-	bool		is_altered;
-	bool		is_equal;
+	bool		is_altered = put_rows(batch, rows, is_separate) < 0;
+	bool		is_equal = !is_altered && rows->nrows == count;
 
-	if (is_separate)
-		begin_writing(batch, &batch->destination);
-	is_altered = put_rows(batch, rows) < 0;
-	is_equal = !is_altered && rows->nrows == count;
 	if (is_separate)
 		zkl_side_end(&batch->destination, is_equal);
 	zkl_side_end(&batch->source, is_equal);
@@ -362,8 +365,7 @@ copy_rows(Batch *batch, ZklRows *rows)
 	for (int count = 0; rows->nrows > 0 && rows->nrows != count;)
 	{
 		count = rows->nrows;
-		begin_writing(batch, &batch->destination);
-		written = put_rows(batch, rows);
+		written = put_rows(batch, rows, true);
 		zkl_side_end(&batch->destination, written >= 0 && rows->nrows == count);
 		if (written < 0)
 			return false;
@@ -385,10 +387,10 @@ run_chunk(Batch *batch, ZklRows keys)
 	int64		locked = 0;
 	bool		misses_rows;
 
+	keys.nrows = Min(keys.nrows, request->chunk_rows);
+	zkl_side_begin(source);
 	if (request->deletes)
-		begin_writing(batch, source);
-	else
-		zkl_side_begin(source);
+		present_token(batch, source);
 	zkl_side_set_neutral(source, true);
 	zkl_plan_add_chunk(source, &keys, 0, keys.ncolumns);
 	rows = zkl_side_query(source, ZKL_READ_VALUES + list_length(source->table.columns), batch->plan.read);
@@ -447,7 +449,8 @@ fetch_keys(const Batch *batch)
 
 	zkl_side_begin(&batch->source);
 	zkl_side_set_neutral(&batch->source, true);
-	keys = zkl_side_query(&batch->source, batch->source.table.nkeys, psprintf("FETCH %d FROM " ZKL_BATCH_CURSOR, batch->request->chunk_rows));
+	keys = zkl_side_query(&batch->source, batch->source.table.nkeys,
+						  psprintf("FETCH %d FROM " ZKL_BATCH_CURSOR, MAX_KEYS - MAX_KEYS % Min(batch->request->chunk_rows, MAX_KEYS)));
 	zkl_side_end(&batch->source, true);
 	return *keys;
 }

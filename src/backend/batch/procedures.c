@@ -25,9 +25,6 @@
 #include "backend/lock/procedure.h"
 #include "backend/preconditions.h"
 
-/* The keys of a chunk are in memory before the source cuts it by size. */
-#define MAX_CHUNK_ROWS	10000
-
 enum
 {
 	ARG_SOURCE_TABLE,
@@ -124,7 +121,7 @@ read_arguments(FunctionCallInfo fcinfo, ZklBatchRequest *request)
 		request->destination = optional_text(fcinfo, ARG_DESTINATION);
 		request->destination_table = table_argument(fcinfo, PG_ARGISNULL(ARG_DESTINATION_TABLE) ? ARG_SOURCE_TABLE : ARG_DESTINATION_TABLE);
 	}
-	request->chunk_rows = Min(PG_GETARG_INT32(ARG_CHUNK_ROWS + shift), MAX_CHUNK_ROWS);
+	request->chunk_rows = PG_GETARG_INT32(ARG_CHUNK_ROWS + shift);
 	if (!PG_ARGISNULL(ARG_CHUNK_DELAY + shift))
 		request->chunk_delay = zkl_interval_length(PG_GETARG_INTERVAL_P(ARG_CHUNK_DELAY + shift));
 	request->dry_run = PG_GETARG_BOOL(ARG_DRY_RUN + shift);

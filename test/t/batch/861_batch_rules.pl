@@ -130,7 +130,7 @@ is(run('archive', 'SELECT count(DISTINCT chunk::text) FROM item'), 2, 'or at 10,
 tables(live => "$plain; INSERT INTO item VALUES (1, 'private')", archive => "$plain; CREATE UNIQUE INDEX ON item ((1 / (id - 1)))");
 my $offset = -s $far->logfile;
 like(batch('move'), qr/22012: destination table/, 'an error in the destination');
-ok(log_since($far, $offset) =~ /STATEMENT:  WITH written/ && log_since($far, $offset) !~ /private/, 'logs its statement without the rows');
+ok(log_since($far, $offset) =~ /^\tWITH written/m && log_since($far, $offset) !~ /private/, 'logs its statement without the rows');
 
 # Durability does not depend on the release of zklock in the destination.
 $_->quit foreach $application, $deleter;

@@ -35,6 +35,19 @@ my $listener = IO::Socket::INET->new(LocalAddr => '127.0.0.1', Listen => 100) or
 run('here', "CREATE SERVER silent FOREIGN DATA WRAPPER dblink_fdw OPTIONS (host '127.0.0.1', port '@{[ $listener->sockport ]}');
 	CREATE USER MAPPING FOR batch SERVER silent OPTIONS (user 'batch', password 'secret'); GRANT USAGE ON FOREIGN SERVER silent TO batch");
 
+sub stop_destination
+{
+	my ($source, $timeout) = @_;
+	tables(live => $source, archive => $plain);
+	my $release = hold_at('live', 'DELETE', 1);
+	my $job = start_job($session, call_of('move'), $timeout);
+	await_hold('live');
+	kill 'STOP', my $pid = backend_in('archive');
+	$release->();
+	await('the deletion', sub { $session->answered || run('live', q{SELECT state FROM pg_stat_activity WHERE usename = 'batch' AND datname = 'live'}) =~ /idle/ });
+	return ($job, sub { kill 'CONT', $pid });
+}
+
 # Each starts a job that hangs, with the given timeout. It returns the job's name, and a function that ends the hang.
 my %hangs = (
 	'a lock wait' => sub {
@@ -44,31 +57,14 @@ my %hangs = (
 		await_hold('archive');
 		return ($job, sub { all_gone() if $far->pg_version >= 14; $release->(); });
 	},
-	'a stopped server' => sub {
-		tables(live => $filled, archive => $plain);
-		my $release = hold_at('live', 'DELETE', 1);
-		my $job = start_job($session, call_of('move'), $_[0]);
-		await_hold('live');
-		kill 'STOP', my $pid = backend_in('archive');
-		$release->();
-		await('the deletion', sub { $session->answered || run('live', q{SELECT state FROM pg_stat_activity WHERE usename = 'batch' AND datname = 'live'}) =~ /idle/ });
-		return ($job, sub { kill 'CONT', $pid });
-	},
+	'a stopped server' => sub { return stop_destination($filled, @_) },
 
-	# The server stops after it has checked the token. The row is larger than the buffers of both sockets.
+	# The row is larger than the buffers of both sockets.
 	'sending a chunk' => sub {
-		tables(live => "$plain; INSERT INTO item VALUES (1, repeat('x', 30000000))", archive => $plain);
-		run('archive', 'BEGIN; LOCK "Zk".zk_fence');
-		my $job = start_job($session, call_of('move'), $_[0]);
-		my $pid = await_hold('archive');
-		kill 'STOP', $session->backend;
-		run('archive', 'COMMIT');
-		await('the check', sub { run('live', "SELECT state FROM pg_stat_activity WHERE pid = $pid") eq 'idle in transaction' });
-		kill 'STOP', $pid;
-		kill 'CONT', $session->backend;
+		my @hang = stop_destination("$plain; INSERT INTO item VALUES (1, repeat('x', 30000000))", @_);
 		my $port = sprintf '%04X', $far->port;
 		await('a full socket', sub { $session->answered || PostgreSQL::Test::Utils::slurp_file('/proc/net/tcp') =~ /:$port 01 (?!0000)/ });
-		return ($job, sub { kill 'CONT', $pid });
+		return @hang;
 	},
 	'connecting' => sub {
 		my $job = start_job($session, call_of('move', to => 'silent'), $_[0]);
