@@ -70,7 +70,7 @@ typedef struct Batch
 static const char *
 encode(const Batch *batch, const char *text)
 {
-	return pg_server_to_any(text, strlen(text), batch->encoding);
+	return pg_server_to_any(text, (int) strlen(text), batch->encoding);
 }
 
 static int64

@@ -135,7 +135,7 @@ read_arguments(FunctionCallInfo fcinfo, ZklBatchRequest *request)
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("chunk_delay must be between 0 and 1 day")));
 
-	request->condition = context.arg = optional_text(fcinfo, ARG_CONDITION);
+	request->condition = context.arg = text_to_cstring(PG_GETARG_TEXT_PP(ARG_CONDITION));
 	error_context_stack = &context;
 	check_condition(request->condition);
 	error_context_stack = context.previous;
@@ -165,7 +165,7 @@ choose_token(ZklBatchRequest *request, const char *procedure)
 				 errmsg("%s needs a lock, and this backend runs no job", procedure),
 				 errhint("Call it in the command of zk_job_run_due. Or acquire a lock with zk_lock_acquire, and name it in the argument \"resource\".")));
 	if (request->resource == NULL)
-		request->resource = pstrdup(pg_any_to_server(job->name, strlen(job->name), PG_UTF8));
+		request->resource = pstrdup(pg_any_to_server(job->name, (int) strlen(job->name), PG_UTF8));
 	zkl_check_resource(request->resource, name);
 	request->token = zkl_guard_fencing_token(name, true);
 }

@@ -57,8 +57,18 @@ foreach my $procedure (qw(move copy purge))
 tables(live => $filled, archive => $plain);
 during_first_chunk('move', sub {
 	like($application->query('SELECT FROM item WHERE id = 1 FOR KEY SHARE NOWAIT'), qr/55P03/, 'the application cannot change a row that is being copied');
-	is(both(), '1 2 3 4 5 6 / ', 'the source has not committed before the destination');
 });
+
+# The batch makes all constraints immediate, so a trigger defers this one again.
+tables(live => $filled, archive => <<"END");
+$plain;
+CREATE FUNCTION defer() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN SET CONSTRAINTS ALL DEFERRED; RETURN NULL; END';
+CREATE TRIGGER defer BEFORE INSERT ON item EXECUTE FUNCTION defer();
+CREATE TABLE known (v text PRIMARY KEY);
+ALTER TABLE item ADD FOREIGN KEY (v) REFERENCES known DEFERRABLE
+END
+like(batch('move'), qr/ERROR:  23503: destination table/, "the destination's commit fails");
+is(both(), '1 2 3 4 5 6 / ', 'and the source has not committed');
 
 tables(live => "$filled; CREATE TABLE line (item int REFERENCES item ON DELETE CASCADE)", archive => $plain);
 like(during_first_chunk('move', sub { run($application, 'INSERT INTO line VALUES (3)') }), qr/ERROR:  55000: .* rows of app\.line/, 'a child that arrives later');
