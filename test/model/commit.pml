@@ -7,6 +7,9 @@
  * LOST in one atomic operation. To take a lock away, the worker first sets LOST and then looks for
  * COMMITTING. So either the commit fails, or the worker keeps the lock until the commit has ended.
  *
+ * With zklock.idle_loss = disconnect, the entry has the flag DISCONNECTS. The worker then keeps a lost lock
+ * until its owner has released it, which it does after its FATAL, or until a time limit has passed.
+ *
  * Two backends use two entries for one exclusive lock. Each step has at most one access that can race. The
  * worker does its tasks in any order, and can be replaced between any two steps. A cancel, the signal
  * handler and a backend's exit can only abort a transaction or release the lock, which a backend may do at
@@ -19,6 +22,7 @@
  *	one_holder			At most one entry has the lock.
  *	nothing_forgotten	The worker knows of each request and release, or will be notified.
  *	freed_last			An entry is freed only after its owner and its contender are gone.
+ *	owner_ends_first	The worker releases a lock with DISCONNECTS only after its owner, or the time limit.
  *
  * Stands for:
  *	src/shared/shmem.c			zkl_entry_take(), zkl_entry_submit(), zkl_entry_let_go(), zkl_entry_free()
@@ -32,7 +36,8 @@
  *	src/worker/entries.c		zkl_entries_answer_doorbell(), look_at_entry(), granted(), not_granted(), gone(),
  *								take_away(), publish_loss(), zkl_entries_lose_all(), zkl_entries_tick(),
  *								asked_back(), enforce_time_limits(), zkl_entries_somebody_commits(),
- *								zkl_entries_init(), adopt_entry()
+ *								zkl_entries_init(), adopt_entry(), awaits_disconnect(),
+ *								zkl_entries_somebody_disconnects()
  *	src/worker/deadline.c		acknowledged(), session_ending(), zkl_deadline_advance_ending(),
  *								session_ended(), zkl_deadline_forget()
  *	src/zookeeper/session.c		zk_session_to_end(), zk_session_end(), zk_leave()
@@ -52,7 +57,7 @@
  */
 #include "invariant.inc"
 
-hidden byte commit_is_covered, answer_is_true, one_holder, nothing_forgotten, freed_last;
+hidden byte commit_is_covered, answer_is_true, one_holder, nothing_forgotten, freed_last, owner_ends_first;
 
 #ifndef REQUESTS
 #define REQUESTS	2
@@ -68,6 +73,7 @@ hidden byte commit_is_covered, answer_is_true, one_holder, nothing_forgotten, fr
 #define LOST		1
 #define COMMITTING	2
 #define LET_GO		4
+#define DISCONNECTS	8
 
 mtype = {FREE, FILLING, WANTED, HELD, BUSY};	/* ZKL_PHASE_... */
 mtype = {GRANTED, LEAVING};						/* with FREE and WANTED: the states of a slot */
@@ -84,6 +90,7 @@ mtype	phase[2] = FREE;
 byte	flags[2];
 byte	granted_in[2];			/* ZklEntry.generation */
 bool	saved[2];				/* ZklEntry.saved names a contender, for the next worker */
+bool	overdue[2];				/* the time limit after ZklEntry.lost_at has passed */
 bool	bell[2];				/* the entry's bit of the doorbell */
 byte	losses;
 mtype	session = CURRENT;		/* what a new worker finds */
@@ -120,6 +127,7 @@ hidden byte j;
 #define EPOCH		(generation * 16 + lapses)
 #define COMMITS(f)	(((f) & (COMMITTING | LET_GO)) == COMMITTING)
 #define MAY_FAIL	(faults < FAULTS)
+#define OWNER_STAYS(k)	((flags[k] & (DISCONNECTS | LET_GO)) == DISCONNECTS && !overdue[k])
 
 /*
  * The backends
@@ -195,7 +203,7 @@ next_request:
 		phase[e] = FILLING;
 		seen_losses = (_pid == 0 && WITH_QUERIES -> losses : 0)
 	};
-	atomic { saved[e] = false; flags[e] = (NO_CLEAR -> flags[e] : 0) };
+	atomic { saved[e] = false; overdue[e] = false; flags[e] = (NO_CLEAR -> flags[e] : 0) };
 	atomic { phase[e] = WANTED; ringing[_pid] = e + 1 };
 	atomic { bell[e] = true; ringing[_pid] = 0 };
 
@@ -218,6 +226,11 @@ next_request:
 	/* Another hold's check may have seen the latest loss, so zkl_holds_add() reads the flags again. */
 	seen_losses = losses;
 	is_lost = flags[e] & LOST && !NO_RECHECK;
+
+	/* After a loss the flag comes too late, but then the client has not used the lock. */
+#if WITH_DISCONNECT
+	flags[e] = flags[e] | (flags[e] & LOST -> 0 : DISCONNECTS);
+#endif
 
 	do
 	:: break
@@ -254,6 +267,7 @@ let_go:
 /* The coordinator's operations let_go and give_up. The next backend can be granted the lock at once. */
 inline release()
 {
+	invariant(owner_ends_first, !owns[i] || !OWNER_STAYS(i));
 	slot[i] = (slot[i] == FREE -> FREE : LEAVING);
 	released[i] = released[i] || owns[i];
 	owns[i] = false
@@ -283,7 +297,7 @@ inline take_away()
 	publish_loss();
 #else
 	publish_loss();
-	to_give_up[i] = (flags[i] & COMMITTING) != 0;
+	to_give_up[i] = (flags[i] & COMMITTING) != 0 || OWNER_STAYS(i) && !NO_DISCONNECT_WAIT;
 #endif
 	atomic
 	{
@@ -364,6 +378,7 @@ inline session_dies(by_worker)
 	proven = false;
 	for (j : 0 .. 1)
 	{
+		invariant(owner_ends_first, !by_worker || !owns[j] || !OWNER_STAYS(j));
 		released[j] = released[j] || owns[j] && by_worker;
 		owns[j] = false
 	}
@@ -395,6 +410,9 @@ inline session_over(next_state)
 
 /* zkl_entries_somebody_commits(), negated, for entry k */
 #define NOT_COMMITTING(k)	(phase[k] != HELD || !COMMITS(flags[k]) || NO_ENDING_WAIT)
+
+/* zkl_entries_somebody_disconnects(), likewise */
+#define NOT_DISCONNECTING(k)	(!OWNER_STAYS(k) || NO_ENDING_DISCONNECT)
 
 /* Entry k is unused, or the worker will look at it again, or it has acted on its release, request and loss. */
 #define WILL_LOOK(k)	(slot[k] == LEAVING || bell[k] || ringing[0] == k + 1 || ringing[1] == k + 1)
@@ -482,9 +500,9 @@ done:		i = 0
 		:: atomic { session == CURRENT && WITH_ZOOKEEPER && MAY_FAIL -> faults++; session = ENDING }
 		:: atomic { session == ENDING && !ending -> ending = true };
 			lose_all()
-		:: ending && NOT_COMMITTING(0) ->
+		:: ending && NOT_COMMITTING(0) && NOT_DISCONNECTING(0) ->
 			if
-			:: NOT_COMMITTING(1) -> session_over(TO_CLOSE)
+			:: NOT_COMMITTING(1) && NOT_DISCONNECTING(1) -> session_over(TO_CLOSE)
 			:: else
 			fi
 		:: atomic { session == TO_CLOSE -> session = NONE; session_dies(true) }
@@ -528,14 +546,15 @@ start:
 active proctype environment() provided (!restarting)
 {
 	do
-	/* The worker exits, and its memory is lost. */
+	/* The worker exits, and its memory is lost. The restart outlasts the time limit for a disconnection. */
 	:: atomic
 		{
 			restarts < RESTARTS && !counting ->
 			restarts++;
 			for (j : 0 .. 1)
 			{
-				request[j] = NONE; slot[j] = FREE; to_give_up[j] = false
+				request[j] = NONE; slot[j] = FREE; to_give_up[j] = false;
+				overdue[j] = overdue[j] || flags[j] & LOST && OWNER_STAYS(j)
 			};
 			i = 0; read_flags = 0; read_phase = 0; read_too_early = false; session_goes_on = false; ending = false;
 			restarting = true
@@ -548,6 +567,10 @@ active proctype environment() provided (!restarting)
 			faults = faults + (session != NONE);
 			proven = false; time_left = false; copy_time_left = false
 		}
+
+	/* An owner has not disconnected in time. */
+	:: atomic { flags[0] & LOST && OWNER_STAYS(0) -> overdue[0] = true }
+	:: atomic { flags[1] & LOST && OWNER_STAYS(1) -> overdue[1] = true }
 
 	/* The session expires. */
 	:: atomic { alive && !proven -> session_dies(false) }
