@@ -31,6 +31,7 @@
 
 #include "backend/holds.h"
 #include "backend/written.h"
+#include "common/settings.h"
 #include "shared/shmem.h"
 
 ZklHold    *zkl_holds = NULL;
@@ -325,6 +326,17 @@ zkl_holds_reserve(int more)
 	max_holds = new_max;
 }
 
+void
+zkl_hold_publish_idle_loss(const ZklHold *hold)
+{
+	pg_atomic_uint32 *flags = &zkl_shared->entries[hold->entryno].flags;
+
+	if (zkl_idle_loss == ZKL_IDLE_DISCONNECT)
+		pg_atomic_fetch_or_u32(flags, ZKL_FLAG_DISCONNECTS);
+	else if (pg_atomic_read_u32(flags) & ZKL_FLAG_DISCONNECTS)
+		pg_atomic_fetch_and_u32(flags, ~ZKL_FLAG_DISCONNECTS);
+}
+
 /*
  * The lock may have been lost while its entry was pending, when nobody looked for losses of
  * holds. So that is looked at here, after the hold has its place among those that are looked at.
@@ -347,6 +359,7 @@ zkl_holds_add(const char *name, int entryno, ZklMode mode, int64 token)
 	zkl_held_entries[zkl_nheld_entries] = entryno;
 	zkl_nheld_entries = zkl_nheld_entries + 1;
 	forget_pending(entryno);
+	zkl_hold_publish_idle_loss(hold);
 	zkl_hold_note_flags(hold, pg_atomic_read_u32(&zkl_shared->entries[entryno].flags));
 	return hold;
 }

@@ -116,6 +116,9 @@ extern ZklHold *zkl_holds_find_mode(const char *name, ZklMode mode);
 /* Record the loss, if any, that these flags of the hold's entry report. */
 extern void zkl_hold_note_flags(ZklHold *hold, uint32 flags);
 
+/* Make ZKL_FLAG_DISCONNECTS of the hold's entry agree with zklock.idle_loss. */
+extern void zkl_hold_publish_idle_loss(const ZklHold *hold);
+
 /* The first hold that has a recorded loss and is not superseded, or NULL. */
 extern ZklHold *zkl_holds_find_lost(void);
 

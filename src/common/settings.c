@@ -168,6 +168,7 @@ static const struct config_enum_entry acl_options[] = {
 static const struct config_enum_entry idle_loss_options[] = {
 	{"terminate", ZKL_IDLE_TERMINATE, false},
 	{"doom", ZKL_IDLE_DOOM, false},
+	{"disconnect", ZKL_IDLE_DISCONNECT, false},
 	{NULL, 0, false}
 };
 
@@ -176,6 +177,19 @@ static const struct config_enum_entry on_revoke_options[] = {
 	{"abort", ZKL_REVOKE_ABORT, false},
 	{NULL, 0, false}
 };
+
+void		(*zkl_idle_loss_hook) (void) = NULL;
+
+/* PostgreSQL stores the value only afterwards, which is too late for a timer that the hook starts. */
+static void
+assign_idle_loss(int value, void *extra)
+{
+	if (value == zkl_idle_loss)
+		return;
+	zkl_idle_loss = value;
+	if (zkl_idle_loss_hook != NULL)
+		zkl_idle_loss_hook();
+}
 
 /*
  * The coordinator stays what it was at the start: the worker has entries whose locks are
@@ -408,9 +422,9 @@ zkl_settings_define(void)
 							NULL, &zkl_commit_margin, 250, 0, 60000,
 							PGC_SUSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomEnumVariable("zklock.idle_loss",
-							 "Sets the action to take when a backend loses a lock while idle in a transaction.",
+							 "Sets the action to take when a backend loses a lock while it is idle.",
 							 NULL, &zkl_idle_loss, ZKL_IDLE_TERMINATE, idle_loss_options,
-							 PGC_USERSET, 0, NULL, NULL, NULL);
+							 PGC_USERSET, 0, NULL, assign_idle_loss, NULL);
 	DefineCustomEnumVariable("zklock.on_revoke",
 							 "Sets the action to take when another client requests revocation of a lock held on this server.",
 							 "Curator writes __REVOKE__ into the node of a lock to request revocation.",

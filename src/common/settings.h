@@ -30,7 +30,8 @@ typedef enum ZklAcl
 typedef enum ZklIdleLoss
 {
 	ZKL_IDLE_TERMINATE,
-	ZKL_IDLE_DOOM
+	ZKL_IDLE_DOOM,
+	ZKL_IDLE_DISCONNECT
 } ZklIdleLoss;
 
 typedef enum ZklOnRevoke
@@ -64,6 +65,9 @@ extern int	zkl_max_locks_per_backend;
 extern int	zkl_max_locks_per_role;
 extern int	zkl_reserved_locks;
 extern int	zkl_new_directories_per_second;
+
+/* Called after zkl_idle_loss has changed, also during an abort. It must not raise an error. */
+extern void (*zkl_idle_loss_hook) (void);
 
 /* The coordinator that the server was started with, and what messages call it: "ZooKeeper". */
 extern ZklCoordinatorKind zkl_coordinator_kind(void);

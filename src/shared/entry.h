@@ -92,6 +92,12 @@ typedef enum ZklPhase
 /* The request is complete, but waits for its role's allowance of new names. zk_locks shows it. */
 #define ZKL_FLAG_THROTTLED	0x8000	/* owner, only in FILLING */
 
+/*
+ * The owner has zklock.idle_loss = disconnect. When the worker takes the lock away, it keeps the
+ * contender for a limited time, so that the connection ends before the lock moves.
+ */
+#define ZKL_FLAG_DISCONNECTS 0x10000	/* owner, while it holds the lock */
+
 /* How a lock is lost, or why one cannot be relied on. */
 typedef enum ZklLoss
 {

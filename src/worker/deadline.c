@@ -225,11 +225,11 @@ ending_patience(void)
 	return timeout != 0 ? timeout : ZKL_MS(zkl_session_timeout_to_ask());
 }
 
-/* Let the session be ended when no commit stands in the way. */
+/* Let the session be ended when no commit or disconnection stands in the way. */
 void
 zkl_deadline_advance_ending(ZklTime now)
 {
-	if (zkl_worker.ending[0] == '\0')
+	if (zkl_worker.ending[0] == '\0' || zkl_entries_somebody_disconnects())
 		return;
 	if (!zkl_entries_somebody_commits())
 		zkl_worker.ops->end(zkl_worker.coordinator);

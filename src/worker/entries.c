@@ -28,11 +28,18 @@
 #define TICK_PERIOD		ZKL_MS(1000)
 #define LOSSES_LOGGED	100		/* lines about lost locks, per tick */
 
+/*
+ * How long a lost lock is kept for an owner that has yet to disconnect; it may be stopped. A restart of
+ * the worker takes at least as long, so a new worker has no such wait to continue.
+ */
+#define DISCONNECT_WITHIN	ZKL_MS(1000)
+
 /* No time limit of an entry ends before this. */
 static ZklTime next_expiry = PG_INT64_MAX;
 
 static void look_at_entry(int entryno);
 static bool is_held(int entryno);
+static bool awaits_disconnect(ZklEntry *entry);
 static void adopt_entry(int entryno, bool session_goes_on);
 static void publish_loss(int entryno, uint32 how, const char *cause);
 static void publish_vanishing(int entryno);
@@ -383,16 +390,17 @@ not_granted(int entryno, ZklPhase phase, ZklOutcome outcome)
 /*
  * Take a granted lock away from its owner. From here on nothing commits under it,
  * except what is past PRE_COMMIT already: for that its contender stays until it is over.
+ * It also stays while the owner is expected to disconnect.
  */
 static void
 take_away(int entryno)
 {
+	ZklEntry   *entry = &zkl_shared->entries[entryno];
 	Request    *request = &zkl_worker.requests[entryno];
 	bool		before = request->to_give_up;
 
 	publish_loss(entryno, ZKL_FLAG_BROKEN, NULL);
-	request->to_give_up = (pg_atomic_read_u32(&zkl_shared->entries[entryno].flags) &
-						   ZKL_FLAG_COMMITTING) != 0;
+	request->to_give_up = (pg_atomic_read_u32(&entry->flags) & ZKL_FLAG_COMMITTING) != 0 || awaits_disconnect(entry);
 	zkl_worker.nto_give_up += request->to_give_up - before;
 	if (!request->to_give_up)
 		zkl_worker.ops->give_up(zkl_worker.coordinator, entryno);
@@ -746,6 +754,26 @@ zkl_entries_somebody_commits(void)
 			(flags & (ZKL_FLAG_COMMITTING | ZKL_FLAG_LET_GO)) == ZKL_FLAG_COMMITTING)
 			return true;
 	}
+	return false;
+}
+
+/* Is the entry's lock lost, and is its owner still expected to end its connection? */
+static bool
+awaits_disconnect(ZklEntry *entry)
+{
+	uint32		flags = pg_atomic_read_u32(&entry->flags);
+
+	return (flags & ZKL_FLAG_LOST) && (flags & (ZKL_FLAG_DISCONNECTS | ZKL_FLAG_LET_GO)) == ZKL_FLAG_DISCONNECTS &&
+		zkl_now() < entry->lost_at + DISCONNECT_WITHIN;
+}
+
+/* Is an owner still expected to end its connection because of a loss? */
+bool
+zkl_entries_somebody_disconnects(void)
+{
+	for (int i = 0; i < zkl_shared->nentries; i++)
+		if (awaits_disconnect(&zkl_shared->entries[i]))
+			return true;
 	return false;
 }
 

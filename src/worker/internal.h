@@ -97,6 +97,7 @@ extern void zkl_entries_wake_granted(void);
 extern int	zkl_entries_count_held(void);
 extern int	zkl_entries_count_of_session(void);
 extern bool zkl_entries_somebody_commits(void);
+extern bool zkl_entries_somebody_disconnects(void);
 extern bool zkl_entries_all_let_go(void);
 
 /* deadline.c */

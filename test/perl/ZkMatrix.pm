@@ -66,11 +66,15 @@ my $gate = q{public.gate_wait(current_setting('matrix.gate')::int, 600000)};
 # gate or a row. database: that it is in, unless it is postgres.
 # extended: the client uses the extended protocol (see ZkExtendedSession), and ends its transaction
 # after the loss. passes: "then" succeeds after the loss. savepoint: "run" sets the savepoint s.
+# disconnect: zklock.idle_loss has that value.
 my %states = (
 	'active query' => { run => "SELECT $gate", end => 'error' },
 	'claimed tick' => { claims => 1, run => "SELECT $gate", end => 'error' },
 	'idle, doom' => { end => 'idle', then => 'COMMIT' },
 	'idle, terminate' => { end => 'gone' },
+	'idle, disconnect' => { disconnect => 1, alone => 1, extended => 1, end => 'gone' },
+	'idle after a write, disconnect' => { disconnect => 1, end => 'gone' },
+	'active query, disconnect' => { disconnect => 1, run => "SELECT $gate", end => 'error' },
 	'cursor' => {
 		run => 'DECLARE c CURSOR FOR SELECT * FROM big; FETCH 1 FROM c',
 		end => 'idle', then => 'FETCH 1 FROM c' },
@@ -245,6 +249,7 @@ sub begin_states
 		else
 		{
 			$holder->query(q{SET zklock.idle_loss = 'doom'}) if $about{end} eq 'idle' || $about{savepoint};
+			$holder->query(q{SET zklock.idle_loss = 'disconnect'}) if $about{disconnect};
 			my $token = $holder->query($about{alone} ? "SELECT zk_lock_acquire('$lock')"
 				: "BEGIN; INSERT INTO work VALUES ('$fault', '$state'); SELECT "
 				  . ($about{claims} ? "zk_tick_claim('$lock', '2026-01-01', true)" : "zk_xact_lock_acquire('$lock')"));

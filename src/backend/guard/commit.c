@@ -291,6 +291,8 @@ end_transaction(void)
 		}
 		zkl_timer_arm();
 	}
+	else if (zkl_guard.nesting == 0)
+		zkl_watch_idle_holder();
 }
 
 /* The first of all that are called; see zkl_come_first(). */
@@ -495,6 +497,7 @@ zkl_guard_init(void)
 
 	zkl_statements_init();
 	zkl_terminate_init();
+	zkl_idle_loss_hook = zkl_idle_loss_changed;
 
 	/* first registered is last called */
 	RegisterXactCallback(on_xact_last, NULL);

@@ -22,6 +22,9 @@
  *	  leaves the outermost statement; a block that does catch it is cancelled
  *	  again as soon as it goes on, and ended by FATAL after a second.
  *
+ * With zklock.idle_loss = disconnect, the timer also runs between transactions, and
+ * ends the connection of an idle holder; see zkl_watch_idle_holder().
+ *
  * A statement may commit inside itself: VACUUM does, CREATE INDEX CONCURRENTLY,
  * a procedure. While this backend holds a lock, each transaction that ends inside
  * a statement begins the next one relying on it, since the lease had the epoch

@@ -119,6 +119,8 @@ extern void zkl_raise_doom(void);
 
 /* timer.c */
 extern void zkl_timer_arm(void);
+extern void zkl_watch_idle_holder(void);
+extern void zkl_idle_loss_changed(void);
 extern void zkl_forget_next_cancel(void);
 extern void zkl_interrupt_programs(void);
 

@@ -190,7 +190,7 @@ convert_error(MemoryContext context)
 	 * PostgreSQL tells the client before it rolls back. One that does not
 	 * read would keep the row locks in the next holder's way.
 	 */
-	if (zkl_idle_loss == ZKL_IDLE_TERMINATE && zkl_has_written() && !zkl_client_can_hear(HEARING_MS))
+	if (zkl_idle_loss != ZKL_IDLE_DOOM && zkl_has_written() && !zkl_client_can_hear(HEARING_MS))
 	{
 		whereToSendOutput = DestNone;
 		zkl_terminate_now();

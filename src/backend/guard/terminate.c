@@ -42,8 +42,9 @@ describe_loss(ErrorData *edata)
 {
 	ZklLoss		loss;
 
-	if (zkl_guard.relying)
-		(void) zkl_still_good(0);
+	/* an idle holder has no transaction that a lapse would have doomed */
+	if (zkl_still_good(0) && zkl_nholds > 0 && !zkl_guard_is_certain(&zkl_holds[0]))
+		zkl_doom(&zkl_holds[0]);
 	loss = zkl_guard.doom != ZKL_LOSS_NONE ? zkl_guard.doom : zkl_guard.aborted;
 	edata->sqlerrcode = ZKL_ERRCODE_LOCK_LOST;
 	if (loss != ZKL_LOSS_NONE)

@@ -61,6 +61,16 @@ is_idle(void)
 		MyBEEntry->st_state == STATE_IDLEINTRANSACTION_ABORTED;
 }
 
+/* Is the lock of a held entry lost? Safe in a signal handler. */
+static bool
+held_entry_is_lost(void)
+{
+	for (int i = 0; i < zkl_nheld_entries; i++)
+		if (pg_atomic_read_u32(&zkl_shared->entries[zkl_held_entries[i]].flags) & ZKL_FLAG_LOST)
+			return true;
+	return false;
+}
+
 /*
  * In the signal handler: has something happened that dooms us? Any of the
  * entries that this backend holds may be lost; only atomics are read.
@@ -70,12 +80,7 @@ handler_sees_trouble(uint64 word, ZklTime now)
 {
 	if (now >= zkl_word_deadline(word) || zkl_word_epoch(word) != zkl_guard.epoch)
 		return true;
-	if (pg_atomic_read_u32(&zkl_shared->losses) == zkl_guard.losses)
-		return false;
-	for (int i = 0; i < zkl_nheld_entries; i++)
-		if (pg_atomic_read_u32(&zkl_shared->entries[zkl_held_entries[i]].flags) & ZKL_FLAG_LOST)
-			return true;
-	return false;
+	return pg_atomic_read_u32(&zkl_shared->losses) != zkl_guard.losses && held_entry_is_lost();
 }
 
 /*
@@ -220,13 +225,13 @@ on_timer(void)
 		zkl_guard.timer_found = true;
 		zkl_guard.found_at = now;
 	}
-	else if ((zkl_guard.in_copy_in || waits_to_send()) && has_written &&
-			 zkl_idle_loss == ZKL_IDLE_TERMINATE)
+	else if ((zkl_guard.in_copy_in || waits_to_send()) &&
+			 (has_written || zkl_idle_loss == ZKL_IDLE_DISCONNECT) && zkl_idle_loss != ZKL_IDLE_DOOM)
 		zkl_guard.dying = true; /* the cancel did not get through */
 	else if (zkl_guard.swallowed && now - zkl_guard.found_at > DOOM_PATIENCE)
 		zkl_guard.dying = true;
 	else if (zkl_guard.nesting == 0 && (has_written || MyProc->waitLock != NULL) &&
-			 zkl_idle_loss == ZKL_IDLE_TERMINATE && now - zkl_guard.found_at > DOOM_PATIENCE)
+			 zkl_idle_loss != ZKL_IDLE_DOOM && now - zkl_guard.found_at > DOOM_PATIENCE)
 		zkl_guard.dying = true; /* a pipeline whose Sync does not come: not
 								 * idle to those who look, but a cancel is
 								 * ignored; or the parser waits for a table
@@ -239,7 +244,7 @@ on_timer(void)
 		 * a cancel would be ignored; and where nothing was written nothing is
 		 * in the next holder's way
 		 */
-		if (has_written && zkl_idle_loss == ZKL_IDLE_TERMINATE)
+		if (has_written && zkl_idle_loss != ZKL_IDLE_DOOM)
 			zkl_guard.dying = true;
 	}
 	else if (lock_wait_is_to_be_cancelled(now))
@@ -272,6 +277,55 @@ on_timer(void)
 	SetLatch(MyLatch);
 }
 
+/* Make the timer go off in "ms" at the latest. */
+static void
+set_timer_within(long ms, ZklTime now)
+{
+	if (!zkl_guard.timer_armed || zkl_guard.timer_at > now + ZKL_MS(ms))
+		set_timer(ms);
+}
+
+/*
+ * Is the backend in a state in which no error would tell its client of a loss?
+ *
+ * A transaction that relies on a lock fails, unless the backend waits for the client. The wait event
+ * shows that even without track_activities, and in a pipeline that lacks its Sync. Where nothing
+ * relies on a lock, the backend is between statements, is parsing one, or runs an exempt one.
+ */
+static bool
+no_error_would_tell(void)
+{
+	if (!zkl_guard.relying)
+		return zkl_guard.nesting == 0 || zkl_guard.exempt;
+	return zkl_guard.nesting == 0 && (*my_wait_event_info == WAIT_EVENT_CLIENT_READ || waits_to_send());
+}
+
+/*
+ * Enforce zklock.idle_loss = disconnect: end the connection of an idle holder whose lock is lost or has
+ * lapsed. Otherwise keep the timer running for as long as a lock is held, also between transactions.
+ * Safe in a signal handler.
+ */
+void
+zkl_watch_idle_holder(void)
+{
+	ZklTime		deadline;
+	ZklTime		now;
+
+	if (zkl_idle_loss != ZKL_IDLE_DISCONNECT || zkl_nheld_entries == 0 || proc_exit_inprogress)
+		return;
+	deadline = zkl_word_deadline(pg_atomic_read_u64(&zkl_shared->lease));
+	now = zkl_now();
+	if (now < deadline && !held_entry_is_lost())
+		set_timer_within(Min((deadline - now) / 1000 + 1, TIMER_PERIOD_MS), now);
+	else if (no_error_would_tell())
+	{
+		zkl_terminate_soon();
+		SetLatch(MyLatch);
+	}
+	else
+		set_timer_within(DOOM_PERIOD_MS, now);
+}
+
 /* From the kernel's timer, or from the worker, which has something to say. */
 static void
 on_signal(int signo, siginfo_t * info, void *context)
@@ -281,7 +335,10 @@ on_signal(int signo, siginfo_t * info, void *context)
 	if (info->si_code == SI_TIMER)
 		zkl_guard.timer_armed = false;
 	if (MyProc != NULL && !proc_exit_inprogress)
+	{
 		on_timer();
+		zkl_watch_idle_holder();
+	}
 	errno = save_errno;
 }
 
@@ -334,7 +391,7 @@ zkl_guard_signal(void)
  * Arm the timer unless it goes off in time. It is not armed again when it finds the backend idle
  * and doomed, so this is called again at each statement.
  *
- * Nobody disarms it: where no transaction relies on a lock it does nothing, once. So a
+ * Nobody disarms it: where no lock has to be watched it does nothing, once. So a
  * backend that takes one lock after the other needs no system call for it.
  */
 void
@@ -346,8 +403,17 @@ zkl_timer_arm(void)
 
 	if (zkl_guard.signal == 0)
 		create_timer();
-	if (!zkl_guard.timer_armed || zkl_guard.timer_at > now + ZKL_MS(ms))
-		set_timer(ms);
+	set_timer_within(ms, now);
+}
+
+/* Apply a new value of zklock.idle_loss to the locks that are held. A holder has created its timer. */
+void
+zkl_idle_loss_changed(void)
+{
+	for (int i = 0; i < zkl_nholds; i++)
+		zkl_hold_publish_idle_loss(&zkl_holds[i]);
+	if (zkl_nholds > 0)
+		zkl_timer_arm();
 }
 
 /* From here on this transaction must keep its locks. */

@@ -83,8 +83,12 @@ is(sha256_hex(slurp_file($_)), $checksum{$_}, "$_ is as it was released") foreac
 foreach my $line (released('settings'))
 {
 	my ($name) = split /\|/, $line;
+	# New values of an enum can follow the released ones.
+	my ($values) = $line =~ /(\{.*\})$/;
+	$values //= '{}';
 	is(sql($node, <<"END"), $line, "setting $name");
-SELECT name, context, CASE name WHEN 'zklock.server_name' THEN '*' ELSE boot_val END, unit, min_val, max_val, enumvals
+SELECT name, context, CASE name WHEN 'zklock.server_name' THEN '*' ELSE boot_val END, unit, min_val, max_val,
+	enumvals[1:cardinality('$values'::text[])]
 FROM pg_settings WHERE name = '$name'
 END
 }
