@@ -232,7 +232,7 @@ connection_open(const Options *options, Hosts *hosts, char *errors, size_t size)
  *
  * Only --timeout limits the wait for the lock. The idle timeout releases the lock of a wrapper that
  * is stopped or partitioned, after its command has been killed. A deferrable snapshot would wait for
- * other transactions.
+ * other transactions. The connection must outlast a loss, to report the cause in the job's record.
  *
  * A pooler can give this backend to an application. So the isolation level changes only where
  * PostgreSQL refuses it, which is SERIALIZABLE on a standby.
@@ -240,6 +240,7 @@ connection_open(const Options *options, Hosts *hosts, char *errors, size_t size)
 #define OVERRIDES \
 	"(VALUES ('transaction_timeout', '0'), ('zklock.acquire_timeout', '0'), " \
 	"('idle_session_timeout', '%" PRId64 "'), ('exit_on_error', 'off'), ('default_transaction_deferrable', 'off'), " \
+	"('zklock.idle_loss', CASE WHEN pg_catalog.current_setting('zklock.idle_loss', true) OPERATOR(pg_catalog.=) 'disconnect' THEN 'terminate' END), " \
 	"('client_min_messages', CASE WHEN %s THEN 'notice' END), " \
 	"('default_transaction_isolation', CASE WHEN pg_catalog.pg_is_in_recovery() AND " \
 	"pg_catalog.current_setting('default_transaction_isolation') OPERATOR(pg_catalog.=) 'serializable' THEN 'repeatable read' END)) v (name, value) " \
