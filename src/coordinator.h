@@ -228,7 +228,13 @@ typedef struct ZklNote
 /* What can be asked. */
 typedef enum ZklQuestionKind
 {
-	ZKL_QUESTION_HOLDER,		/* who holds what the slot "place" waits for? */
+	/*
+	 * Who holds the lock "name", which the slot "place" waits for? The
+	 * answer's "contenders" is 1 if there was a holder, even if it left
+	 * before its row was read.
+	 */
+	ZKL_QUESTION_HOLDER,
+
 	ZKL_QUESTION_QUEUE,			/* the contenders for a lock, in their order */
 
 	/*

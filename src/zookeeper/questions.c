@@ -491,17 +491,21 @@ holder_slot_of(Zk *zk, const ZklOp *op)
 	return NULL;
 }
 
-/* "holder" is what was read of it; NULL when there is none, or it may not be read. */
+/*
+ * "listed": the listing had a contender. "holder" is what was read of it; NULL when there is none, it is
+ * gone by now, or it may not be read.
+ */
 static void
-answer_holder(Zk *zk, int i, const ZklOp *holder)
+answer_holder(Zk *zk, int i, bool listed, const ZklOp *holder)
 {
 	Slot	   *slot = &zk->slots[i];
 	ZklEvent   *event = zk_event(zk, ZKL_EVENT_ANSWERED);
 	ZklAnswer  *found = zk_alloc(zk, sizeof(ZklAnswer) + sizeof(ZklContenderRow));
 
+	found->contenders = listed;
 	if (holder != NULL)
 	{
-		found->contenders = found->nrows = 1;
+		found->nrows = 1;
 		found->rows[0].ours = zkl_nodedata_read(holder->text, holder->len, &found->rows[0].data);
 		found->rows[0].token = holder->czxid;
 	}
@@ -524,7 +528,7 @@ on_holder_list(Zk *zk, ZklOp *op, ZklTime now)
 		return;
 	if (op->rc != ZKL_RC_OK || op->listing.first[0] == '\0')
 	{
-		answer_holder(zk, op->slot, NULL);
+		answer_holder(zk, op->slot, false, NULL);
 		return;
 	}
 	if (zk->link == LINK_CONNECTED)
@@ -543,5 +547,5 @@ on_holder(Zk *zk, ZklOp *op, ZklTime now)
 {
 	(void) now;
 	if (holder_slot_of(zk, op) != NULL)
-		answer_holder(zk, op->slot, op->rc == ZKL_RC_OK ? op : NULL);
+		answer_holder(zk, op->slot, true, op->rc == ZKL_RC_OK ? op : NULL);
 }
