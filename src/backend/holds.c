@@ -261,7 +261,7 @@ zkl_pending_let_go(void)
 	zkl_pending_let_go_last(npending);
 }
 
-/* It is a hold now. */
+/* It is a hold now, or is about to be released. */
 static void
 forget_pending(int entryno)
 {
@@ -274,6 +274,13 @@ forget_pending(int entryno)
 	}
 	npending--;
 	memmove(&pending[i], &pending[i + 1], (npending - i) * sizeof(int));
+}
+
+void
+zkl_pending_let_go_one(int entryno)
+{
+	forget_pending(entryno);
+	zkl_entry_let_go(entryno);
 }
 
 /* At process exit, after the last transaction was aborted. */

@@ -101,6 +101,9 @@ extern void zkl_pending_let_go(void);
 /* Release the n entries that were added last. */
 extern void zkl_pending_let_go_last(int n);
 
+/* Release this one. */
+extern void zkl_pending_let_go_one(int entryno);
+
 /* Iterate over the holds of this name (UTF-8), superseded ones included. Start with NULL. */
 extern ZklHold *zkl_holds_next(const char *name, const ZklHold *previous);
 

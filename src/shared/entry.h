@@ -98,6 +98,14 @@ typedef enum ZklPhase
  */
 #define ZKL_FLAG_DISCONNECTS 0x10000	/* owner, while it holds the lock */
 
+/*
+ * A speculative request for a permit skips the semaphore's mutex. The worker checks meanwhile whether
+ * another request waits at that mutex. If so, the owner must not use a grant.
+ */
+#define ZKL_FLAG_CHECK_WAITERS 0x20000	/* owner, in FILLING; the worker
+										 * clears it when it has the answer */
+#define ZKL_FLAG_HAS_WAITERS 0x40000	/* worker, before that */
+
 /* How a lock is lost, or why one cannot be relied on. */
 typedef enum ZklLoss
 {

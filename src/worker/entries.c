@@ -184,9 +184,12 @@ count_let_go(ZklEntry *entry, ZklPhase phase)
 		count_outcome(entry, ZKL_OUTCOME_FAILED, false);
 }
 
-/* The owner wants to know who holds the lock. */
+/*
+ * Send the query that the owner waits for: who holds the semaphore's mutex, or else who holds the
+ * lock. A slot has one query at a time.
+ */
 static void
-ask_holder(int entryno)
+ask_holder(int entryno, uint32 flags)
 {
 	ZklEntry   *entry = &zkl_shared->entries[entryno];
 	ZklQuestion question = {
@@ -196,7 +199,17 @@ ask_holder(int entryno)
 		.mode = entry->mode
 	};
 
-	strlcpy(question.name, entry->name, sizeof(question.name));
+	if (flags & ZKL_FLAG_CHECK_WAITERS)
+	{
+		/* A new worker does not continue a try that has failed. */
+		if (zkl_worker.requests[entryno].state != REQUEST_MADE)
+			return;
+		snprintf(question.name, sizeof(question.name), "%.*s" ZKL_SEMAPHORE_LOCKS,
+				 (int) zkl_name_stem(entry->name, strlen(entry->name)), entry->name);
+		question.mode = ZKL_MODE_EXCLUSIVE;
+	}
+	else
+		strlcpy(question.name, entry->name, sizeof(question.name));
 	strlcpy(question.request, entry->saved.request, sizeof(question.request));
 	zkl_worker.ops->ask(zkl_worker.coordinator, &question);
 }
@@ -235,8 +248,8 @@ look_at_entry(int entryno)
 		next_expiry = Min(next_expiry, (ZklTime) pg_atomic_read_u64(&entry->expires_at));
 	if (phase == ZKL_PHASE_WANTED && request->state == REQUEST_NONE)
 		make_request(entryno);
-	if ((flags & (ZKL_FLAG_ASKED | ZKL_FLAG_ANSWERED)) == ZKL_FLAG_ASKED)
-		ask_holder(entryno);
+	if ((flags & ZKL_FLAG_CHECK_WAITERS) || (flags & (ZKL_FLAG_ASKED | ZKL_FLAG_ANSWERED)) == ZKL_FLAG_ASKED)
+		ask_holder(entryno, flags);
 }
 
 /*
@@ -473,6 +486,20 @@ gone(int entryno)
 	}
 }
 
+/* The query of ZKL_FLAG_CHECK_WAITERS is answered. The first waiter holds the mutex. */
+static void
+waiters_checked(int entryno, const ZklEvent *event)
+{
+	ZklEntry   *entry = &zkl_shared->entries[entryno];
+
+	if (event->answer->contenders > 0)
+		pg_atomic_fetch_or_u32(&entry->flags, ZKL_FLAG_HAS_WAITERS);
+	/* a query for the holder has had to wait */
+	if (pg_atomic_fetch_and_u32(&entry->flags, ~ZKL_FLAG_CHECK_WAITERS) & ZKL_FLAG_ASKED)
+		ask_holder(entryno, 0);
+	wake_owner(entry);
+}
+
 static void
 answered(int entryno, const ZklEvent *event)
 {
@@ -545,7 +572,10 @@ zkl_entries_event(const ZklEvent *event)
 			zkl_quota_charge(entry->role, zkl_now());
 			break;
 		case ZKL_EVENT_ANSWERED:
-			answered(entryno, event);
+			if (pg_atomic_read_u32(&entry->flags) & ZKL_FLAG_CHECK_WAITERS)
+				waiters_checked(entryno, event);
+			else
+				answered(entryno, event);
 			break;
 		case ZKL_EVENT_GONE:
 			gone(entryno);

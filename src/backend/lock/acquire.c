@@ -181,13 +181,13 @@ request_all(Wait *waits, int n)
 				waits[i].seen_taken = false;
 			}
 			prepare(waits, n);
-			step = zkl_wait_for_all(waits, n);
+			step = waits[0].turn ? zkl_wait_for_permit(&waits[0], &waits[1]) : zkl_wait_for_all(waits, n);
 			if (step == WAIT_GRANTED)
 			{
 				bool		granted = false;
 
 				for (int i = 0; i < n; i++)
-					granted |= waits[i].entryno >= 0 && !waits[i].turn;
+					granted |= waits[i].entryno >= 0;
 
 				/*
 				 * A cancel is served behind a warning: while all is pending
@@ -202,7 +202,6 @@ request_all(Wait *waits, int n)
 			}
 			else
 				zkl_holds_restore_superseded();
-			/* or the turn at a semaphore, which has served */
 			zkl_pending_let_go();
 			/* again within the same deadline */
 		} while (step == WAIT_AGAIN);
@@ -277,7 +276,8 @@ zkl_acquire_several(const char *const *names, int n, ZklMode mode, bool xact_lev
  * the one that has it waits until fewer than "permits" nodes are before its own. A request
  * that does not want to wait needs no turn: either so many nodes are there, or its own
  * comes among the first (queue.h says why that is no permit too many). A try that had to
- * queue for the mutex could come back with no answer, and none is not "taken".
+ * queue for the mutex could come back with no answer, and none is not "taken". While
+ * nobody waits, no request needs the turn; see zkl_wait_for_permit().
  */
 int64
 zkl_acquire_permit(const char *semaphore, int permits, bool try, int timeout)

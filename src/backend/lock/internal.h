@@ -120,6 +120,9 @@ extern void zkl_wait_pause(Wait *wait, ZklTime longest);
 /* Acquire one name with an ordinary request. If it is held, wait only until its lease is current. */
 extern WaitStep zkl_wait_for_one(Wait *wait);
 
+/* Acquire a permit, through the semaphore's mutex if necessary. Only the permit stays pending after a grant. */
+extern WaitStep zkl_wait_for_permit(Wait *turn, Wait *permit);
+
 /* batch.c */
 
 /* Acquire these names in order. The granted entries stay pending, whatever the result. */

@@ -194,7 +194,7 @@ describe_wait(const Wait *wait, ZklEntry *entry)
 	int			ahead = (int) pg_atomic_read_u32(&entry->ahead);
 
 	if (wait->turn)
-		return psprintf("%d other clients are waiting for a lease.", ahead);
+		return ahead > 0 ? psprintf("%d other clients are waiting for a lease.", ahead) : NULL;
 	if (wait->permits > 0 && ahead > 0)
 		return psprintf("%d of %d leases are taken.%s%s", Min(ahead, wait->permits), wait->permits,
 						holder != NULL ? " " : "", holder != NULL ? holder : "");

@@ -168,8 +168,11 @@ log_wait(Wait *wait, ZklEntry *entry, ZklTime now)
 WaitStep
 zkl_wait_check(Wait *wait, ZklEntry *entry)
 {
+	uint32		flags;
+
 	wait->phase = pg_atomic_read_u32(&entry->phase);
 	pg_read_barrier();
+	flags = pg_atomic_read_u32(&entry->flags);
 
 	/*
 	 * This one or one before it, such as the turn by which we wait for a
@@ -178,9 +181,13 @@ zkl_wait_check(Wait *wait, ZklEntry *entry)
 	 */
 	if (zkl_pending_is_lost())
 		return WAIT_AGAIN;
+	if (flags & ZKL_FLAG_HAS_WAITERS)
+		return WAIT_TAKEN;
 	switch (wait->phase)
 	{
 		case ZKL_PHASE_HELD:
+			if (flags & ZKL_FLAG_CHECK_WAITERS)
+				return WAIT_ON;
 			return grant_is_good(entry) && zkl_withheld_for(wait) <= 0 ? WAIT_GRANTED : WAIT_ON;
 		case ZKL_PHASE_BUSY:
 			if (wait->try || wait->speculative)
@@ -285,13 +292,13 @@ report_throttling(Wait *wait, ZklTime now, bool *logged)
  * Returns false if an earlier grant of the call is lost meanwhile. Time alone restores the
  * allowance, so this wait is part of no deadlock.
  *
- * A downgrade creates no directory, and the request for a permit blocks the semaphore's queue with
- * its turn. Both may therefore use the reserve.
+ * A downgrade creates no directory, and a request for a permit that has the turn blocks the semaphore's
+ * queue. Both may therefore use the reserve.
  */
 static bool
 wait_for_allowance(Wait *wait, ZklEntry *entry, bool *logged)
 {
-	bool		use_reserve = wait->downgrade != NULL || wait->permits > 0;
+	bool		use_reserve = wait->downgrade != NULL || (wait->permits > 0 && !wait->speculative);
 	ZklTime		delay;
 
 	while ((delay = zkl_quota_delay(wait->name, use_reserve)) > 0)
@@ -316,16 +323,21 @@ wait_for_allowance(Wait *wait, ZklEntry *entry, bool *logged)
 	return true;
 }
 
-/* Ask for the lock and wait for it; a wait that fails is an error. */
+/*
+ * Ask for the lock and wait for it; a wait that fails is an error. With "skips_turn", the request is a
+ * speculative one for a permit, and its result is WAIT_TAKEN if it would have to wait.
+ */
 static WaitStep
-wait_for_grant(Wait *wait)
+wait_for_grant(Wait *wait, bool skips_turn)
 {
-	ZklEntry   *entry = zkl_fill_entry(wait, false);
+	ZklEntry   *entry = zkl_fill_entry(wait, skips_turn);
 	bool		logged = false;
 	WaitStep	step;
 
 	if (!is_nowait(wait) && !wait_for_allowance(wait, entry, &logged))
 		return WAIT_AGAIN;
+	if (skips_turn)
+		pg_atomic_write_u32(&entry->flags, ZKL_FLAG_SPECULATIVE | ZKL_FLAG_REACHED | ZKL_FLAG_CHECK_WAITERS);
 	zkl_entry_submit(wait->entryno);
 	if (can_deadlock(wait))
 		zkl_deadlock_begin((int) (entry - zkl_shared->entries));
@@ -367,10 +379,42 @@ zkl_wait_for_one(Wait *wait)
 		wait_for_lease(wait, wait->hold);
 		return WAIT_GRANTED;
 	}
-	/* the turn at a semaphore is for who has to ask for a permit */
-	if (wait->turn && (wait + 1)->hold != NULL)
-		return WAIT_GRANTED;
-	return wait_for_grant(wait);
+	return wait_for_grant(wait, false);
+}
+
+/*
+ * The mutex admits one caller at a time, for at least a round trip each. So a caller first tries for a
+ * permit without it, and keeps that permit if nobody waited at the mutex. Every waiter has a contender
+ * there, Curator's too, so none is overtaken. Unlike a try of the client, this one has the call's
+ * deadline, and waits for the allowance of new names.
+ */
+WaitStep
+zkl_wait_for_permit(Wait *turn, Wait *permit)
+{
+	WaitStep	step;
+	uint32		flags;
+
+	if (permit->hold != NULL)
+		return zkl_wait_for_one(permit);
+	step = wait_for_grant(permit, true);
+	if (step == WAIT_GRANTED)
+		zkl_ring_doorbell(permit->entryno); /* the worker counts the grant now */
+	if (step != WAIT_TAKEN)
+		return step;
+
+	/* the statistics count the requests that follow instead */
+	flags = pg_atomic_fetch_and_u32(&zkl_shared->entries[permit->entryno].flags, ~ZKL_FLAG_REACHED);
+	turn->seen_taken = permit->seen_taken = permit->phase == ZKL_PHASE_BUSY || (flags & ZKL_FLAG_HAS_WAITERS);
+	zkl_pending_let_go_last(1);
+	permit->entryno = -1;
+
+	if ((step = zkl_wait_for_one(turn)) != WAIT_GRANTED || (step = zkl_wait_for_one(permit)) != WAIT_GRANTED)
+		return step;
+
+	/* The next waiter need not wait for zkl_warn_about_permits(). */
+	zkl_pending_let_go_one(turn->entryno);
+	turn->entryno = -1;
+	return zkl_pending_is_lost() ? WAIT_AGAIN : WAIT_GRANTED;
 }
 
 /*

@@ -44,8 +44,8 @@ sub reserve_is_left
 my %batches = (
 	single => loop_of(270, q{PERFORM zk_xact_lock_acquire('single/' || i)}),
 	procedure => loop_of(270, q{CALL zk_lock_wait('procedure/' || i, token => t); PERFORM zk_lock_release_all()}),
-	semaphore => loop_of(90, q{PERFORM zk_semaphore_acquire('semaphore/' || i, 2); PERFORM zk_lock_release_all()}),
-	semaphore_wait => loop_of(90, q{CALL zk_semaphore_wait('semaphore_wait/' || i, 2, token => t); PERFORM zk_lock_release_all()}),
+	semaphore => loop_of(135, q{PERFORM zk_semaphore_acquire('semaphore/' || i, 2); PERFORM zk_lock_release_all()}),
+	semaphore_wait => loop_of(135, q{CALL zk_semaphore_wait('semaphore_wait/' || i, 2, token => t); PERFORM zk_lock_release_all()}),
 	several => 'DO $$ BEGIN PERFORM zk_xact_locks_acquire(' . names(q{'several/'}, 270) . q{, timeout => '3 min'); END $$},
 	deep => q{DO $$ BEGIN PERFORM zk_xact_locks_acquire(ARRAY(SELECT 'deep' || j || repeat('/d', 29) FROM generate_series(1, 10) j), timeout => '3 min'); END $$});
 my %session = map { $_ => new_role($_) } keys %batches;
