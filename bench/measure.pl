@@ -31,6 +31,7 @@ my @sections = (
 	handover => '16 and 64 waiters on one lock',
 	tls => 'ZooKeeper with TLS: a free lock, and 64 backends',
 	network => 'a round trip of 2 ms: a free lock, a handover, 100 locks at once',
+	semaphore => '60 callers of one semaphore, with free permits and saturated',
 	fenced => 'a whole fenced transaction, in each form of the guide',
 	commit => 'what a lock adds to COMMIT',
 	held => '8,000 locks held: heartbeats, latency, memory',
@@ -48,7 +49,7 @@ my @wanted = grep { !/=/ } @ARGV;
 @coordinators = split /,/, $opt{coordinators};
 $full = $opt{full};
 $most_nodes = $full ? $opt{nodes} : 1;
-@wanted = qw(single many handover tls network fenced commit held instructions) unless $full || $opt{against};
+@wanted = qw(single many handover tls network semaphore fenced commit held instructions) unless $full || $opt{against};
 
 STDERR->autoflush;
 # exit() and not the default: the ENDs stop the servers.

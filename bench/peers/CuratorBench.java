@@ -3,7 +3,7 @@
  *
  * Runs one measurement for each line of standard input, so that the JVM stays warm:
  *
- *		HOSTS own|one|handover|short|hundred THREADS SECONDS WARM_UP
+ *		HOSTS own|one|handover|short|hundred|permitsN THREADS SECONDS WARM_UP
  *
  * One client, as in one application; each thread has a mutex object of its own, on a path
  * of its own or all on one, and does one cycle after the other. What ends within the time
@@ -15,6 +15,7 @@
  *
  * "handover" times the way of a lock from one client to a second, and "hundred" a cycle of an
  * InterProcessMultiLock with 100 paths. Both ignore THREADS, and warm up with one operation.
+ * With "permitsN", all threads share an InterProcessSemaphoreV2 of N permits.
  *
  * Copyright (c) 2026, zklock developers
  */
@@ -32,6 +33,7 @@ import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.framework.recipes.locks.InterProcessMultiLock;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
+import org.apache.curator.framework.recipes.locks.InterProcessSemaphoreV2;
 import org.apache.curator.retry.RetryForever;
 
 public class CuratorBench
@@ -145,6 +147,29 @@ public class CuratorBench
 		}
 	}
 
+	/* One acquisition and its release. */
+	private interface Cycle
+	{
+		void run() throws Exception;
+	}
+
+	private static Cycle cycleOf(CuratorFramework client, String which, int thread)
+	{
+		if (which.startsWith("permits"))
+		{
+			InterProcessSemaphoreV2 semaphore = new InterProcessSemaphoreV2(client, "/curator/" + which,
+				Integer.parseInt(which.substring("permits".length())));
+
+			return () -> semaphore.acquire().close();
+		}
+		InterProcessMutex mutex = new InterProcessMutex(client, "/curator/l" + (which.equals("own") ? thread : "ock"));
+
+		return () -> {
+			mutex.acquire();
+			mutex.release();
+		};
+	}
+
 	// Prints "mark" when the measurement begins and when it ends.
 	private static long[] cycles(CuratorFramework client, String[] args, double seconds) throws Exception
 	{
@@ -153,13 +178,13 @@ public class CuratorBench
 		long from = System.nanoTime() + (long) (Double.parseDouble(args[4]) * 1e9), to = from + (long) (seconds * 1e9);
 		for (int t = 0; t < threads.length; t++)
 		{
-			InterProcessMutex mutex = new InterProcessMutex(client, "/curator/l" + (args[1].equals("own") ? t : "ock"));
+			Cycle cycle = cycleOf(client, args[1], t);
 			int me = t;
 
 			threads[t] = new Thread(() -> {
 				try
 				{
-					took[me] = repeat(mutex, from, to);
+					took[me] = repeat(cycle, from, to);
 				}
 				catch (Exception e)
 				{
@@ -179,15 +204,14 @@ public class CuratorBench
 		return Arrays.stream(took).flatMapToLong(Arrays::stream).toArray();
 	}
 
-	private static long[] repeat(InterProcessMutex mutex, long from, long to) throws Exception
+	private static long[] repeat(Cycle cycle, long from, long to) throws Exception
 	{
 		long[] took = new long[1024];
 		int n = 0;
 
 		for (long start = System.nanoTime(); start < to;)
 		{
-			mutex.acquire();
-			mutex.release();
+			cycle.run();
 			long end = System.nanoTime();
 			if (end >= from && end < to)
 			{
