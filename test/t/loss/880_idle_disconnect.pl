@@ -24,6 +24,7 @@ my $xact = 'SELECT zk_xact_lock_acquire(NAME)';
 
 # steps: statements, each in its own message. busy: a statement that still runs at the loss.
 # pipeline: it is sent without a Sync. error: the client gets ERROR ZK001, which ends "busy".
+# queued: sent behind "busy". later: runs when the first timer has expired. unread: the client reads nothing.
 my %ended = (
 	'no transaction' => { steps => [ $on, $acquire ] },
 	'after other work' => { steps => [ $on, $acquire, q{INSERT INTO work VALUES ('committed')}, 'LISTEN outbox' ] },
@@ -44,7 +45,9 @@ my %ended = (
 	'waiting for another lock' => { steps => [ $on, $acquire ], busy => q{CALL zk_lock_wait('barrier', timeout => '1 h')} },
 	'waiting in the parser' => { steps => [ $on, $acquire ], busy => 'SELECT FROM locked' },
 	'client that does not read' => { steps => [ $on, $acquire ], busy => 'SELECT generate_series(1, 1000000000)', unread => 1 },
-	'running statement' => { steps => [ $on, $acquire ], busy => 'SELECT pg_sleep(3600)', error => 1 });
+	'running statement' => { steps => [ $on, $acquire ], busy => 'SELECT pg_sleep(3600)', error => 1 },
+	'release behind a running statement' =>
+	  { steps => [ $on, $acquire ], busy => 'SELECT pg_sleep(3600)', error => 1, queued => 'SELECT zk_lock_release_all()' });
 
 my %open = (
 	'released' => { steps => [ $on, $acquire, 'SELECT zk_lock_release(NAME)' ] },
@@ -82,6 +85,7 @@ sub begin_scenes
 		$wire->bind('', '');
 		$wire->execute('', 0);
 		$wire->put($holder->{pipeline} ? 'H' : 'S', '');
+		$wire->put('Q', "$holder->{queued}\0") if $holder->{queued};
 		$wire->transmit;
 		$wire->answer('C') if $holder->{pipeline};
 		poll_until(sub { sql($node, "SELECT state = 'active' AND wait_event IS NOT NULL FROM pg_stat_activity WHERE pid = $holder->{pid}") eq 't' })
