@@ -178,14 +178,15 @@ connect_to_server(const Options *options, const Hosts *hosts)
 {
 	/*
 	 * The connection string overrides what precedes dbname. Keepalives end a
-	 * wait for the lock behind a partition. The name is UTF-8 in every
-	 * locale, so that cron and a login shell mean the same lock.
+	 * wait for the lock behind a partition, and tcp_user_timeout does so if
+	 * the request is unacknowledged. The name is UTF-8 in every locale, so
+	 * that cron and a login shell mean the same lock.
 	 */
 	char	   *lists[] = {hosts_remaining(hosts, LIST_HOST), hosts_remaining(hosts, LIST_HOSTADDR), hosts_remaining(hosts, LIST_PORT)};
 	const char *keywords[] = {"fallback_application_name", "keepalives_idle", "keepalives_interval",
-	"keepalives_count", "host", "port", "user", "dbname", "client_encoding", "host", "hostaddr", "port", NULL};
+	"keepalives_count", "tcp_user_timeout", "host", "port", "user", "dbname", "client_encoding", "host", "hostaddr", "port", NULL};
 	const char *values[] = {"zklock-run", "30", "10",
-	"3", options->host, options->port, options->user, options->conninfo, "UTF8", lists[0], lists[1], lists[2], NULL};
+	"3", "60000", options->host, options->port, options->user, options->conninfo, "UTF8", lists[0], lists[1], lists[2], NULL};
 	bool		default_timeout = getenv("PGCONNECT_TIMEOUT") == NULL;
 	PGconn	   *pg;
 

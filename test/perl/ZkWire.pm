@@ -12,6 +12,8 @@
 # suspended => 0|1, status => I|T|E, ended => 1 when the connection is, lines => [ rows as "psql -At"
 # prints them ], reports => { E => text of errors, N => text of notices } }.
 #
+# With tcp => 1, new() connects to 127.0.0.1.
+#
 # query_directly() serves sql() of ZkTest. The tests run many thousand single statements, and starting
 # psql costs more processor time than the server needs for them.
 #
@@ -25,6 +27,7 @@ use warnings;
 use Carp;
 use Exporter 'import';
 use IO::Select;
+use IO::Socket::INET;
 use IO::Socket::UNIX;
 use List::Util qw(any);
 use Time::HiRes qw(time sleep);
@@ -36,7 +39,7 @@ our @EXPORT_OK = qw(query_directly);
 sub new
 {
 	my ($class, $node, %opt) = @_;
-	my $socket = IO::Socket::UNIX->new(Peer => $node->host . '/.s.PGSQL.' . $node->port)
+	my $socket = ($opt{tcp} ? IO::Socket::INET->new('127.0.0.1:' . $node->port) : IO::Socket::UNIX->new(Peer => $node->host . '/.s.PGSQL.' . $node->port))
 	  or croak "cannot connect: $!";
 	my $self = bless { socket => $socket, out => '', in => '', timeout => $opt{timeout} // 60 }, $class;
 	my @startup = (user => scalar getpwuid($>), database => $opt{database} // 'postgres', application_name => $opt{name} // 'zkwire');

@@ -16,7 +16,7 @@ my %readme = blocks('README.md');
 my %block = blocks('doc/install.md');
 my %usage = blocks('doc/usage.md');
 is_deeply([ sort keys %readme ], [qw(abort demo etcd first-lock guard job release remove schedule second-database stale working zookeeper)], 'the blocks of the README');
-is_deeply([ sort keys %block ], [qw(backend-grants etcd-settings extension grants install ledger-grants packages zookeeper-settings)],
+is_deeply([ sort keys %block ], [qw(backend-grants etcd-settings extension grants install ledger-grants packages tcp-settings zookeeper-settings)],
 	'the blocks of doc/install.md');
 # test/package runs what builds and installs packages; test/fresh is for what needs an empty machine.
 # The blocks "several" and "wait" are run by the tests of those functions.
