@@ -78,7 +78,7 @@ sub statistics
 {
 	my $first = hold_mutex('race');
 	my $second = hold_lock($zk, 'race/locks');
-	my @fillers = on_etcd() ? @here[ 1 .. 12 ] : ();
+	my @fillers = on_etcd() ? @here[ 1 .. 17 ] : ();
 	$zk->proxy(1, 'delay_answers', 1500);
 	foreach my $filler (@fillers)
 	{
