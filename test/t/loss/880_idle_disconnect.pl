@@ -42,7 +42,8 @@ my %ended = (
 	'no activity tracking in a transaction' => { steps => [ $on, 'SET track_activities = off', 'BEGIN', $xact ] },
 	'stalled pipeline' => { steps => [ $on, $acquire ], busy => 'SELECT 1', pipeline => 1 },
 	'exempt statements' => { steps => [ $on, $acquire, 'SELECT zk_lock_is_held(NAME)' ] },
-	'waiting for another lock' => { steps => [ $on, $acquire ], busy => q{CALL zk_lock_wait('barrier', timeout => '1 h')} },
+	'waiting for another lock' =>
+	  { steps => [ $on, 'SET client_min_messages = error', $acquire ], busy => q{CALL zk_lock_wait('barrier', timeout => '1 h')} },
 	'waiting in the parser' => { steps => [ $on, $acquire ], busy => 'SELECT FROM locked' },
 	'client that does not read' => { steps => [ $on, $acquire ], busy => 'SELECT generate_series(1, 1000000000)', unread => 1 },
 	'running statement' => { steps => [ $on, $acquire ], busy => 'SELECT pg_sleep(3600)', error => 1 },
