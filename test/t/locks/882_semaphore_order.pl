@@ -89,6 +89,13 @@ sub statistics
 	$here[0]->send(q{SELECT zk_semaphore_acquire('race', 5)});
 	sleep 0.3;
 	$first->release;
+	if (on_etcd())
+	{
+		# Only a new connection repeats the read. The request must not return before that.
+		$zk->proxy(1, 'delay_answers', 0);
+		poll_until(sub { $here[0]->answered }, 4);
+		$zk->proxy(1, $_) foreach qw(pass cut);
+	}
 	poll_until(sub { count('race/locks') == 2 || $here[0]->answered }) // die 'the request does not go on';
 	$zk->proxy(1, 'delay_answers', 0);
 	ok(!$here[0]->answered, 'a disturbed check still finds a waiter');
