@@ -34,6 +34,7 @@ my @sections = (
 	semaphore => '60 callers of one semaphore, with free permits and saturated',
 	fenced => 'a whole fenced transaction, in each form of the guide',
 	commit => 'what a lock adds to COMMIT',
+	batch => 'zk_batch_move, beside the unsafe statement',
 	held => '8,000 locks held: heartbeats, latency, memory',
 	growth => 'CPU time for ten times as many locks or fenced resources',
 	jobs => 'zk_jobs with 100 and 1,000 jobs',
@@ -49,7 +50,7 @@ my @wanted = grep { !/=/ } @ARGV;
 @coordinators = split /,/, $opt{coordinators};
 $full = $opt{full};
 $most_nodes = $full ? $opt{nodes} : 1;
-@wanted = qw(single many handover tls network semaphore fenced commit held instructions) unless $full || $opt{against};
+@wanted = qw(single many handover tls network semaphore fenced commit batch held instructions) unless $full || $opt{against};
 
 STDERR->autoflush;
 # exit() and not the default: the ENDs stop the servers.
