@@ -169,8 +169,8 @@ sub moves
 	return is_deeply([ $moved || $answer, map { digest($_, %options, where => 'true') } $from, $to ], [ 1, @expected ], $label);
 }
 
-# refuses($error, $source, $destination, %options): one test. The move, or "procedure", must fail, and change no row.
-# So must a dry run, unless "late" is set. The error must have a hint, unless "hint" is 0.
+# refuses($error, $source, $destination, %options): one test. The move, or "procedure", must fail with a hint, and
+# change no row. So must a dry run, unless "late" is set.
 sub refuses
 {
 	my ($error, $source, $destination, %options) = @_;
@@ -179,8 +179,7 @@ sub refuses
 	my $before = $state->();
 	my @answers = map { batch($options{procedure} // 'move', %options, more => join ', ', $options{more} // (), "dry_run => $_") }
 	  'false', $options{late} ? () : 'true';
-	my $hint = ($options{hint} // 1) ? qr/.*\nHINT:/s : '';
-	return is_deeply([ (map { /ERROR:  \Q$error\E$hint/ ? 'refused' : $_ } @answers), $state->() ], [ ('refused') x @answers, $before ], $error);
+	return is_deeply([ (map { /ERROR:  \Q$error\E.*\nHINT:/s ? 'refused' : $_ } @answers), $state->() ], [ ('refused') x @answers, $before ], $error);
 }
 
 # hold_at($place, $event, $id): after that event at the row with this id, a transaction waits for advisory lock 1.

@@ -63,6 +63,8 @@ typedef struct Batch
 	int64		done;			/* rows */
 	int64		present;		/* that a copy has found in the destination */
 	int64		locked;			/* that were left to other transactions */
+	int64		changed;		/* that no longer met the condition */
+	int64		vanished;		/* that were no longer found */
 	int64		refused;		/* that were left because some differ */
 	const char *difference;		/* describes the first one */
 } Batch;
@@ -140,6 +142,8 @@ connect_sides(Batch *batch)
 	{
 		zkl_link_close(batch->destination.link);
 		batch->destination.link = batch->source.link;
+		if (batch->request->source != NULL || batch->request->destination != NULL)
+			batch->destination.label = psprintf("%s (reached with the source's connection)", batch->destination.label);
 	}
 }
 
@@ -385,7 +389,8 @@ run_chunk(Batch *batch, ZklRows keys)
 	const ZklSide *source = &batch->source;
 	ZklRows    *rows;
 	int64		locked = 0;
-	bool		misses_rows;
+	int			found;
+	int			taken;
 
 	keys.nrows = Min(keys.nrows, request->chunk_rows);
 	zkl_side_begin(source);
@@ -396,18 +401,19 @@ run_chunk(Batch *batch, ZklRows keys)
 	rows = zkl_side_query(source, ZKL_READ_VALUES + list_length(source->table.columns), batch->plan.read);
 	if (rows->nrows > 0 && zkl_is_true(rows->values[rows->nrows - 1][ZKL_READ_FULL]))
 		keys.nrows = read_position(&rows->values[rows->nrows - 1][ZKL_READ_POSITION], keys.nrows);
-	misses_rows = rows->nrows < keys.nrows;
+	found = rows->nrows;
 	if (!take_rows(batch, rows))
 	{
 		zkl_side_end(source, false);
 		return 0;
 	}
+	taken = rows->nrows;
 
 	/*
 	 * Waiting for a locked row could make the application the victim of a
 	 * deadlock.
 	 */
-	if (request->deletes && misses_rows)
+	if (request->deletes && found < keys.nrows)
 	{
 		zkl_plan_add_chunk(source, &keys, 0, keys.ncolumns);
 		zkl_side_set_neutral(source, false);
@@ -421,6 +427,8 @@ run_chunk(Batch *batch, ZklRows keys)
 	else if (!(request->deletes ? move_rows(batch, rows) : copy_rows(batch, rows)))
 		return 0;
 	batch->locked += locked;
+	batch->changed += found - taken;
+	batch->vanished += keys.nrows - found - locked;
 	return keys.nrows;
 }
 
@@ -516,10 +524,26 @@ run_chunks(Batch *batch)
 static void
 report_result(const Batch *batch)
 {
+	bool		has_subquery = zkl_plan_has_subquery(batch->request->condition);
+
 	report_rows(batch, "");
 	if (batch->locked > 0)
 		ereport(WARNING,
 				(errmsg("left %lld locked %s in %s", (long long) batch->locked, batch->locked == 1 ? "row" : "rows", batch->source.label),
+				 errhint("The next batch takes the rows that still meet its condition.")));
+
+	/*
+	 * The application may have changed them, or the batch itself what a
+	 * subquery reads.
+	 */
+	if (batch->changed > 0)
+		ereport(has_subquery ? WARNING : NOTICE,
+				(errmsg("left %lld %s of %s that no longer met the condition", (long long) batch->changed, batch->changed == 1 ? "row" : "rows", batch->source.label),
+				 has_subquery ? errhint("Each chunk checks the condition again. It must not depend on rows that the batch deletes.") : 0));
+	if (batch->vanished > 0 && batch->source.table.is_keyless)
+		ereport(WARNING,
+				(errmsg("lost track of %lld %s of %s, which has no key", (long long) batch->vanished, batch->vanished == 1 ? "row" : "rows", batch->source.label),
+				 errdetail("They were updated or deleted during the call, or the table was rewritten."),
 				 errhint("The next batch takes the rows that still meet its condition.")));
 	if (batch->refused > 0)
 		ereport(ERROR,
@@ -528,6 +552,8 @@ report_result(const Batch *batch)
 				 batch->request->deletes ?
 				 errdetail("Each chunk with such a row was rolled back. Rows left in the source: %lld.", (long long) batch->refused) :
 				 errdetail("Rows not copied: %lld.", (long long) batch->refused),
+				 !batch->destination.table.has_same_key ?
+				 errhint("The keys of the tables differ, so two rows of the source can have one key there. Compare the keys, then the column types and triggers.") :
 				 errhint("If the destination already had a row with that key, delete the wrong one of the two%s. "
 						 "Otherwise compare the column types of both tables, and check the destination's triggers.",
 						 batch->request->deletes || batch->request->overwrites ? "" : ", or set overwrite")));
@@ -561,6 +587,23 @@ cancel_context(void *arg)
 		errcontext("%s", zkl_side_at_fault->label);
 }
 
+/* Returns the usual remedy for an error of the source's own statements, or NULL. */
+static char *
+hint_for_source(int sqlerrcode)
+{
+	switch (sqlerrcode)
+	{
+		case ERRCODE_INSUFFICIENT_PRIVILEGE:
+			return pstrdup("The batch's role must be able to read all rows of the tables in the condition, and of those whose foreign keys cascade from the source table.");
+		case ERRCODE_FOREIGN_KEY_VIOLATION:
+			return pstrdup("Move or purge the rows that refer to them first.");
+		case ERRCODE_INVALID_CURSOR_NAME:
+			return pstrdup("Connect to the source directly, or through a pooler in session mode.");
+		default:
+			return NULL;
+	}
+}
+
 /* Puts the side into the message, because zk_jobs keeps no more of an error. */
 static void
 explain_error(const Batch *batch, ErrorData *error, bool expired)
@@ -576,7 +619,11 @@ explain_error(const Batch *batch, ErrorData *error, bool expired)
 		error->hint = pstrdup("Check that the server and its synchronous standbys respond. If it is only slow, lower chunk_rows.");
 	}
 	else if (side != NULL && error->sqlerrcode != ERRCODE_QUERY_CANCELED)
+	{
 		error->message = psprintf("%s: %s", label, error->message);
+		if (error->hint == NULL && side == &batch->source && batch->plan.list != NULL)
+			error->hint = hint_for_source(error->sqlerrcode);
+	}
 	if (batch->encoding != GetDatabaseEncoding())
 	{
 		error->message = show(error->message);
@@ -597,6 +644,7 @@ zkl_batch_run(const ZklBatchRequest *request)
 	batch->context = CurrentMemoryContext;
 	batch->encoding = GetDatabaseEncoding();
 	init_side(&batch->source, &batch->links[0], "source", request->source_table, request->source);
+	batch->source.date_order = request->date_order;
 	batch->source.uses = ZKL_USE_READ | (request->deletes ? ZKL_USE_DELETE : 0) | (moves ? ZKL_USE_MOVE_FROM : 0);
 	if (request->copies)
 		init_side(&batch->destination, &batch->links[1], "destination", request->destination_table, request->destination);

@@ -23,6 +23,8 @@ typedef struct ZklBatchRequest
 	const char *source_table;	/* a name, in the syntax of SQL */
 	const char *destination_table;
 	const char *condition;
+	const char *date_order;		/* in which the caller prints dates; NULL for
+								 * ISO */
 	int			chunk_rows;
 	int64		chunk_delay;	/* in microseconds */
 	const char *resource;		/* NULL in a dry run */

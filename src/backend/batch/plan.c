@@ -201,6 +201,14 @@ build_read(const ZklSide *source)
 					(source->uses & ZKL_USE_DELETE) != 0 ? " FOR UPDATE SKIP LOCKED" : "");
 }
 
+bool
+zkl_plan_has_subquery(const char *condition)
+{
+	char	   *lower = asc_tolower(condition, strlen(condition));
+
+	return strstr(lower, "select") != NULL || strstr(lower, "(table ") != NULL;
+}
+
 /*
  * With outdated statistics, the planner could find a chunk through an index on the condition's columns,
  * which reads all remaining rows each time. IS TRUE prevents that. It would also prevent a join with a
@@ -209,7 +217,7 @@ build_read(const ZklSide *source)
 static char *
 condition_for_chunk(const char *condition)
 {
-	return psprintf(strstr(asc_tolower(condition, strlen(condition)), "select") != NULL ? "(%s\n)" : "(%s\n) IS TRUE", condition);
+	return psprintf(zkl_plan_has_subquery(condition) ? "(%s\n)" : "(%s\n) IS TRUE", condition);
 }
 
 static void

@@ -60,6 +60,9 @@ typedef struct ZklBatchPlan
 /* "destination" is NULL for a purge. The condition must be a complete expression. */
 extern ZklBatchPlan zkl_plan_build(const ZklSide *source, const ZklSide *destination, const char *condition);
 
+/* Does the condition look as if it had a subquery? No safety depends on the result. */
+extern bool zkl_plan_has_subquery(const char *condition);
+
 /* Adds the statement that makes "count" columns of the rows, beginning with "first", the chunk. */
 extern void zkl_plan_add_chunk(const ZklSide *side, const ZklRows *rows, int first, int count);
 

@@ -12,8 +12,10 @@
 #include "catalog/namespace.h"
 #include "executor/spi.h"
 #include "mb/pg_wchar.h"
+#include "miscadmin.h"
 #include "parser/scanner.h"
 #include "utils/builtins.h"
+#include "utils/guc.h"
 #include "utils/timestamp.h"
 #include "utils/varlena.h"
 
@@ -77,7 +79,7 @@ check_condition(const char *condition)
 			ereport(ERROR,
 					(errcode(ERRCODE_UNDEFINED_PARAMETER),
 					 errmsg("the condition of a batch cannot have parameters"),
-					 errhint("Put the value into the text, as in format('at < %%L', $1).")));
+					 errhint("Put the value into the text, as in format('at < %%L::timestamptz', $1).")));
 		depth += (token == '(') - (token == ')');
 		tokens++;
 	}
@@ -101,6 +103,41 @@ condition_context(void *condition)
 		internalerrposition(position);
 		internalerrquery(condition);
 	}
+}
+
+/* From PostgreSQL 18 on, the session's own zone would decide what an abbreviation means. */
+static TimestampTz
+read_elsewhere(const char *printed)
+{
+	int			settings = NewGUCNestLevel();
+	Datum		time;
+
+	(void) set_config_option("TimeZone", "UTC", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+	time = DirectFunctionCall3(timestamptz_in, CStringGetDatum(printed), ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1));
+	AtEOXact_GUC(true, settings);
+	return DatumGetTimestampTz(time);
+}
+
+/*
+ * The caller may have printed a time into the condition, so the source must read dates in that order. Apart
+ * from ISO, the styles abbreviate the time zone, and PostgreSQL can take that for another zone.
+ */
+static const char *
+date_order_of(const char *condition)
+{
+	Datum		now = TimestampTzGetDatum(GetCurrentTimestamp());
+	char	   *printed;
+
+	if (DateStyle == USE_ISO_DATES)
+		return NULL;
+	printed = DatumGetCString(DirectFunctionCall1(timestamptz_out, now));
+	if (strstr(condition, strrchr(printed, ' ')) != NULL && read_elsewhere(printed) != DatumGetTimestampTz(now))
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("a time in the condition of a batch would be misread"),
+				 errdetail("This session prints the current time as \"%s\", which PostgreSQL reads as another time.", printed),
+				 errhint("Set DateStyle to ISO for the job.")));
+	return DateStyle == USE_GERMAN_DATES || DateOrder == DATEORDER_DMY ? "DMY" : "MDY";
 }
 
 static void
@@ -139,6 +176,7 @@ read_arguments(FunctionCallInfo fcinfo, ZklBatchRequest *request)
 	error_context_stack = &context;
 	check_condition(request->condition);
 	error_context_stack = context.previous;
+	request->date_order = date_order_of(request->condition);
 }
 
 /* Returns the lock of the job that this backend runs, or NULL. Of nested jobs, the inner one has the higher token. */

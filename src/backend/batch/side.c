@@ -94,6 +94,8 @@ zkl_side_begin(const ZklSide *side)
 						SET_LOCAL("idle_in_transaction_session_timeout", "'" CppAsString2(ZKL_STEP_SECONDS) "s'") ", "
 						SET_LOCAL("synchronous_commit", "coalesce(nullif(" CURRENT("synchronous_commit") ", 'off'), 'local')")
 						"] IS NULL");
+	if (side->date_order != NULL)
+		(void) zkl_link_add(side->link, 1, psprintf("SELECT " SET_LOCAL("DateStyle", "'%s'"), side->date_order));
 
 	/*
 	 * A deferred constraint of the source must refuse before the destination

@@ -35,6 +35,8 @@ typedef struct ZklColumn
 	bool		has_oids;
 	const char *equals;			/* in the key: the operator of the index */
 	const char *collate;		/* in the key: its COLLATE clause, or "" */
+	const char *equality;		/* in the key: differs if other values are
+								 * equal */
 } ZklColumn;
 
 /* A foreign key that deletes or changes rows when the row to which they refer is deleted. */
@@ -50,6 +52,8 @@ typedef struct ZklTable
 	const char *name;			/* with its schema */
 	List	   *columns;		/* of ZklColumn, the key first */
 	int			nkeys;
+	bool		is_keyless;		/* the place of a row serves as its key */
+	bool		has_same_key;	/* a destination, as its source */
 	bool		refers_to_itself;
 	bool		has_delete_triggers;
 	List	   *referrers;		/* of ZklReferrer */
@@ -61,6 +65,7 @@ typedef struct ZklSide
 	const char *label;			/* names the side and the table in messages */
 	int			uses;
 	ZklLink    *link;			/* two tables of one database share it */
+	const char *date_order;		/* replaces that of DateStyle, unless NULL */
 	const char *oid;			/* of the table */
 	const char *fence;			/* schema of zk_fence_check in another
 								 * database */

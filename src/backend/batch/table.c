@@ -238,9 +238,10 @@ static void
 read_key(ZklSide *side, const char *test, const char *preference)
 {
 	ZklTable   *table = &side->table;
-	ZklRows    *rows = zkl_side_query(side, 3, psprintf(
+	ZklRows    *rows = zkl_side_query(side, 4, psprintf(
 														"SELECT " COLUMN_NAME ", format('OPERATOR(%%s.%%s)', oprnamespace::regnamespace, oprname), "
-														"coalesce(' COLLATE ' || nullif(indcollation[n], 0)::regcollation, '') "
+														"coalesce(' COLLATE ' || nullif(indcollation[n], 0)::regcollation, ''), "
+														"concat((SELECT opfname FROM pg_opfamily WHERE oid = opcfamily), (SELECT collname FROM pg_collation WHERE oid = indcollation[n] AND NOT collisdeterministic)) "
 														"FROM (SELECT i.* FROM pg_index i, LATERAL (SELECT array_agg(" COLUMN_NAME ") AS names, bool_and(attnotnull) AS not_null "
 														"FROM pg_attribute WHERE attrelid = indrelid AND attnum = ANY ((indkey::smallint[])[0:indnkeyatts - 1])) k "
 														"WHERE indrelid = %s::oid AND indisunique AND indisvalid AND NOT indisexclusion AND indpred IS NULL AND indexprs IS NULL "
@@ -263,6 +264,7 @@ read_key(ZklSide *side, const char *test, const char *preference)
 		column = list_nth(table->columns, position);
 		column->equals = part[1];
 		column->collate = part[2];
+		column->equality = part[3];
 		table->columns = list_insert_nth(list_delete_nth_cell(table->columns, position), table->nkeys, column);
 	}
 }
@@ -318,6 +320,7 @@ describe_source(ZklSide *side)
 		 */
 		table->columns = list_make2(system_column("tableoid", "pg_catalog.oid"), system_column("ctid", "pg_catalog.tid"));
 		table->nkeys = 2;
+		table->is_keyless = true;
 	}
 	if (table->nkeys == 0)
 		ereport(ERROR,
@@ -329,6 +332,20 @@ describe_source(ZklSide *side)
 		table->columns = list_truncate(table->columns, table->nkeys);
 	if ((side->uses & ZKL_USE_MOVE_FROM) != 0)
 		read_referrers(side);
+}
+
+static bool
+has_same_key(const ZklTable *table, const ZklTable *source)
+{
+	for (int i = 0; i < table->nkeys; i++)
+	{
+		const ZklColumn *column = list_nth(table->columns, i);
+		int			position = zkl_table_find_column(source, column->name);
+
+		if (position >= source->nkeys || strcmp(column->equality, ((ZklColumn *) list_nth(source->columns, position))->equality) != 0)
+			return false;
+	}
+	return table->nkeys == source->nkeys;
 }
 
 /*
@@ -362,6 +379,13 @@ describe_destination(ZklSide *side, ZklSide *source)
 				 errmsg("%s has no unique index on the key of the source", side->label),
 				 errdetail("Without one, an attempt would repeat the copies that an interrupted one has left."),
 				 errhint("Give it the primary key of the source, or a unique index on those columns. It must not be deferrable or partial.")));
+	side->table.has_same_key = has_same_key(&side->table, from);
+	if ((side->uses & ZKL_USE_OVERWRITE) != 0 && !side->table.has_same_key)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("%s has another key than the source, so a copy cannot overwrite its rows", side->label),
+				 errdetail("One row could replace the copy of another."),
+				 errhint("Give both keys the same columns, types and collations, or omit overwrite.")));
 }
 
 void

@@ -93,6 +93,25 @@ moves('a default of the destination', $plain, $five, columns => 'id, v',
 	destination => q{CREATE TABLE item (id int PRIMARY KEY, v text, zone text DEFAULT current_setting('TimeZone'))});
 is(run('archive', 'SELECT DISTINCT zone FROM item'), 'Asia/Tokyo', "has the destination's time zone");
 
+# A time that the caller prints into the condition
+my $session = caller_session();
+run($session, q{SELECT zk_lock_acquire('dates')});
+sub purge_before
+{
+	my ($settings) = @_;
+	tables(live => 'CREATE TABLE item (id int PRIMARY KEY, at timestamp); ' . series(300, q{n, '2020-01-01'::timestamp + n * interval '1 day 1 min'}));
+	return $session->query(qq{$settings; CALL zk_batch_purge('item', format('at < %L::timestamptz', '2020-02-10 00:10Z'::timestamptz), 'live', resource => 'dates')});
+}
+run('live', q{ALTER ROLE batch IN DATABASE live SET TimeZone = 'UTC'});
+foreach my $styles ([ 'German', 'ISO, MDY' ], [ 'SQL, DMY', 'ISO, MDY' ], [ 'SQL, MDY', 'ISO, DMY' ], [ 'Postgres, MDY', 'ISO, YMD' ])
+{
+	run('live', "ALTER ROLE batch IN DATABASE live SET DateStyle = '$styles->[1]'");
+	like(purge_before("SET TimeZone = 'Asia/Tokyo'; SET DateStyle = '$styles->[0]'"), qr/purged 39 rows/, "a date in the style $styles->[0]");
+}
+like(purge_before(q{SET TimeZone = 'Asia/Shanghai'; SET DateStyle = 'SQL'}), qr/22023: .* would be misread/, 'an ambiguous zone');
+run($session, 'RESET ALL; SELECT zk_lock_release_all()');
+run('live', 'ALTER ROLE batch IN DATABASE live RESET ALL');
+
 # Two tables of one database
 run('here', "CREATE SERVER again FOREIGN DATA WRAPPER dblink_fdw OPTIONS (host '127.0.0.1', port '@{[ $far->port ]}', dbname 'live');
 	CREATE USER MAPPING FOR batch SERVER again OPTIONS (user 'batch', password 'secret'); GRANT USAGE ON FOREIGN SERVER again TO batch");
@@ -142,12 +161,16 @@ refuses("55000: $destination has a rule for INSERT", $filled, "$plain; CREATE RU
 refuses("42501: $source has row-level security", "$filled; $policy", $plain);
 refuses("42501: $destination has row-level security", $filled, "$plain; $policy");
 refuses("42501: $source: query would be affected by row-level security", "$filled; CREATE TABLE keep AS SELECT 1 AS id; " . $policy =~ s/item/keep/gr, $plain,
-	procedure => 'purge', where => 'id NOT IN (TABLE keep)', hint => 0);
+	procedure => 'purge', where => 'id NOT IN (TABLE keep)');
 refuses("42501: $source cannot be read", "$filled; REVOKE SELECT ON item FROM batch", $plain);
 refuses("42501: $source does not allow the batch's role to lock and delete", "$filled; REVOKE $_ ON item FROM batch", $plain) foreach qw(UPDATE DELETE);
 refuses("42501: $destination does not allow the batch's role to insert", $filled, "$plain; REVOKE INSERT ON item FROM batch");
 refuses("42501: $destination does not allow the batch's role to overwrite", $filled, "$plain; REVOKE UPDATE ON item FROM batch",
 	procedure => 'copy', more => 'overwrite => true');
+
+refuses("55000: $destination has another key than the source", "CREATE TABLE item (id int, v text, PRIMARY KEY ($_->[0])); $five",
+	"CREATE TABLE item (id int, v $_->[1], PRIMARY KEY ($_->[2]))", procedure => 'copy', more => 'overwrite => true')
+  foreach [ 'id, v', 'text', 'id' ], [ 'id', 'text', 'id, v' ], [ 'v', 'types.citext', 'v' ], [ 'v', 'numeric', 'v' ];
 
 # Causes that show in a chunk
 my $differs = "23000: $destination has another value in the column \"v\" for the row with \"id\" = ";
@@ -167,7 +190,7 @@ refuses("55000: $source has a trigger for DELETE, and the move cannot tell", $de
 run('live', 'ALTER ROLE batch IN DATABASE live SET default_transaction_read_only = on');
 refuses("25006: $source is in a read-only database", $filled, $plain);
 run('live', 'ALTER ROLE batch IN DATABASE live RESET ALL');
-refuses("23503: $source: update or delete on table", "$filled; " . sprintf($line, 'NO ACTION DEFERRABLE INITIALLY DEFERRED'), $plain, late => 1, hint => 0);
+refuses("23503: $source: update or delete on table", "$filled; " . sprintf($line, 'NO ACTION DEFERRABLE INITIALLY DEFERRED'), $plain, late => 1);
 
 # A subscription, which needs no worker to be listed
 tables(live => "$filled; CREATE PUBLICATION feed FOR TABLE item", archive => $plain);
@@ -188,7 +211,14 @@ is(digest('archive', where => 'id IN (3, 4)'), digest('live'), 'with the values 
 tables(live => $filled, archive => $plain =~ s/TABLE/UNLOGGED TABLE/r);
 like(batch('copy'), qr/copied 5 rows/, 'a copy accepts an unlogged destination');
 
+tables(live => q{CREATE TABLE item (id int, v text, PRIMARY KEY (id, v)); INSERT INTO item VALUES (1, 'a'), (1, 'b')}, archive => $plain);
+like(batch('move'), qr/ERROR:  23000: .*\nHINT:  The keys of the tables differ/s, 'two rows with one key in the destination');
+is(ids('live'), '1 1', 'both stay');
+
 # Purges
+tables(live => $filled);
+like(batch('purge', where => 'EXISTS (SELECT FROM item i WHERE i.id = 1)', more => 'chunk_rows => 2'), qr/WARNING:  01000: left 3 rows .* no longer met the condition/,
+	'a condition that the batch itself makes false');
 foreach my $definition ($partitions, $partitions =~ s/, PRIMARY KEY \(id, at\)//r)
 {
 	tables(live => "$definition; $dated");
@@ -252,7 +282,6 @@ like(batch('purge', @{ $_->[1] }), qr/ERROR:  \Q$_->[0]/, "@{ $_->[1] }") foreac
   [ '22004: chunk_rows', [ more => 'chunk_rows => NULL' ] ],
   [ '22004: dry_run', [ more => 'dry_run => NULL' ] ],
   [ '22023: chunk_delay', [ more => q{chunk_delay => '-1 s'} ] ];
-my $session = caller_session();
 like($session->query(call_of('move')), qr/55000: zk_batch_move needs a lock/, 'a call without a job');
 like($session->query(call_of('move', more => q{resource => 'batch'})), qr/55000: lock "batch" is not held/, 'a lock of another backend');
 like($session->query(q{SELECT zk_lock_acquire('shared', 'read');} . call_of('move', more => q{resource => 'shared'})), qr/ZK004/, 'a read lock');

@@ -52,7 +52,11 @@ foreach my $procedure (qw(move copy purge))
 	is(both(), { move => '3 5 / 1 2 6', copy => '1 2 3 5 6 / 1 2 5 6', purge => '3 5 / ' }->{$procedure},
 		"$procedure: rows that have changed, gone or are locked");
 	is(join(' ', $answer =~ /WARNING:  \w+: (left \d+ locked)/g), $procedure eq 'copy' ? '' : 'left 1 locked', "$procedure: the report of locked rows");
+	like($answer, qr/NOTICE:  \w+: left 1 row .* no longer met the condition/, "$procedure: and of changed ones");
 }
+tables(live => $filled =~ s/ PRIMARY KEY//r);
+like(during_first_chunk('purge', sub { run($application, 'UPDATE item SET v = v WHERE id = 6') }), qr/WARNING:  \w+: lost track of 1 row/,
+	'a purge without a key reports a row that has moved');
 
 tables(live => $filled, archive => $plain);
 during_first_chunk('move', sub {
