@@ -27,7 +27,7 @@ DECLARE
 		'zk_fence_state(text, boolean)', 'zk_fence_lock(text, bigint)', 'zk_fence_set(text, bigint, xid8, text)',
 		'zk_fence_pass(text, bigint)', 'zk_fence_snapshot(text)', 'zk_fence_accept(text, bigint, pg_snapshot)',
 		'zk_fence_level(text, text, boolean)', 'zk_fence_require(text)', 'zk_fence_replaced(text, bigint)',
-		'zk_fence_refuse(text, bigint, bigint)'];
+		'zk_fence_refuse(text, bigint, bigint)', 'zk_fence_flush()'];
 
 	-- The objects with one of those names. $1 is the schema, $2 the relations and $3 the functions.
 	members CONSTANT pg_catalog.text := $$
@@ -98,6 +98,11 @@ DECLARE
 
 	-- Identifies the row "mark" of zk_fence until its next token or reset, whatever the session's settings.
 	fingerprint CONSTANT pg_catalog.text := $$hashtextextended(mark.resource || encode(timestamptz_send(mark.advanced_at), 'hex'), mark.token)$$;
+
+	-- Makes the commit durable. This outlasts a function with SET clauses, unless one names this setting.
+	flush_commit CONSTANT pg_catalog.text := $$IF current_setting('synchronous_commit') = 'off' THEN
+		PERFORM set_config('synchronous_commit', 'local', true);
+	END IF$$;
 
 	me pg_catalog.oid;
 	database_owner pg_catalog.oid;
@@ -309,6 +314,14 @@ BEGIN
 	RETURN NULL;
 END $$;
 
+-- The deferred trigger of a transaction that has presented a token. The setting may have changed since.
+CREATE OR REPLACE FUNCTION @schema@.zk_fence_flush() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	@flush_commit@;
+	RETURN NULL;
+END $$;
+
 -- Checks the arguments in the extension's order. The rules for names are those of src/common/lockname.c.
 CREATE OR REPLACE FUNCTION @schema@.zk_fence_validate(job text, due timestamptz, offered bigint) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -493,8 +506,12 @@ BEGIN
 			PERFORM @schema@.zk_fence_refuse(job, offered, replaced);
 		END IF;
 	END IF;
+
+	-- The caller takes its commit for final, so a crash must not undo it. Only this UPDATE sets the
+	-- column "resource", which queues the trigger "flush". That trigger can be missing or disabled.
+	@flush_commit@;
 	IF held.presented IS DISTINCT FROM offered THEN
-		UPDATE @schema@.zk_fence_writer w SET presented = offered WHERE w.resource = job COLLATE "C";
+		UPDATE @schema@.zk_fence_writer w SET presented = offered, resource = w.resource WHERE w.resource = job COLLATE "C";
 	END IF;
 END $$;
 
@@ -746,7 +763,7 @@ END $$;
 
 	$functions$;
 	commands := replace(replace(replace(commands, '@check_owner@', check_owner), '@check_caller@', check_caller), '@checked@', checked);
-	commands := replace(replace(commands, '@compared@', compared), '@fingerprint@', fingerprint);
+	commands := replace(replace(replace(commands, '@compared@', compared), '@fingerprint@', fingerprint), '@flush_commit@', flush_commit);
 	commands := replace(commands, '@functions@', (SELECT string_agg(format('to_regprocedure(%L)', '@schema@.' || f), ', ') FROM unnest(functions) f));
 
 	added := ARRAY(SELECT place || '.' || f FROM unnest(functions) f WHERE is_update AND to_regprocedure(place || '.' || f) IS NULL);
@@ -790,6 +807,24 @@ END $$;
 		EXECUTE format('%s CREATE TRIGGER %s %s ON %s.%s FOR EACH %s EXECUTE FUNCTION %4$s.%7$s()',
 			commands, item.name, item.events, place, item.relation, item.level, item.function);
 	END LOOP;
+
+	-- A running job locks the table, and the rest of the update must not depend on a pause between jobs.
+	IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = to_regclass(place || '.zk_fence_writer')::oid AND tgname = 'flush'
+		AND tgfoid = to_regprocedure(place || '.zk_fence_flush()')::oid AND tginitdeferred AND tgenabled = 'O') THEN
+		BEGIN
+			PERFORM set_config('lock_timeout', '500ms', true);
+			IF EXISTS (SELECT FROM pg_trigger WHERE tgrelid = to_regclass(place || '.zk_fence_writer')::oid AND tgname = 'flush') THEN
+				EXECUTE format('DROP TRIGGER flush ON %s.zk_fence_writer', place);
+			END IF;
+			EXECUTE format($$CREATE CONSTRAINT TRIGGER flush AFTER UPDATE OF resource ON %1$s.zk_fence_writer
+				INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION %1$s.zk_fence_flush()$$, place);
+			PERFORM set_config('lock_timeout', '10s', true);
+		EXCEPTION WHEN lock_not_available THEN
+			RAISE WARNING 'table %.zk_fence_writer is in use, and its trigger "flush" was not created', place
+				USING DETAIL = 'Until it is, a transaction can turn synchronous_commit off again after it has presented a token.',
+					HINT = 'Run the file again while no job is running.';
+		END;
+	END IF;
 
 	FOR item IN EXECUTE members USING place, relations, functions LOOP
 		EXECUTE format('COMMENT ON %s %s IS %L', item.kind, item.identity, 'zklock-target ' || version);

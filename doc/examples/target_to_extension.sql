@@ -43,9 +43,10 @@ BEGIN
 		aclexplode(acl)
 	WHERE c.relnamespace = place::regnamespace AND c.relname IN ('zk_fence', 'zk_fence_remote') AND privilege_type = 'SELECT' AND grantee <> c.relowner;
 
-	-- A function returns the row type of zk_fence, and the tables' triggers use another.
+	-- A function returns the row type of zk_fence, and the tables' triggers use others.
 	SELECT concat(before, format('DROP VIEW %s.zk_fence_remote;', place),
-		(SELECT string_agg(format('DROP TRIGGER protect ON %s;', oid::regclass), '') FROM pg_class WHERE oid = ANY (tables)),
+		(SELECT string_agg(format('DROP TRIGGER %I ON %s;', tgname, tgrelid::regclass), '') FROM pg_trigger
+			WHERE tgrelid = ANY (tables) AND tgname IN ('protect', 'flush')),
 		(SELECT string_agg(format('DROP FUNCTION %s;', oid::regprocedure), '') FROM pg_proc
 			WHERE pronamespace = place::regnamespace AND obj_description(oid, 'pg_proc') LIKE 'zklock-target %'),
 		'DROP TABLE ', array_to_string(tables, ', '))

@@ -56,6 +56,7 @@
 #include "tcop/pquery.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
+#include "utils/guc.h"
 #include "utils/lsyscache.h"
 
 #include "backend/args.h"
@@ -127,6 +128,7 @@ static struct
 	 * which is the epoch of a trigger that remembers nothing
 	 */
 	uint64		epoch;
+	bool		must_flush;		/* a call has presented a token */
 	bool		callbacks_registered;
 }			fence = {.epoch = 1};
 
@@ -177,11 +179,28 @@ set_last_pass(const Pass *pass)
 	last_pass_lookup(fence.last, pass->resource)->index = (int) (pass - fence.passes);
 }
 
+/*
+ * Whoever presents a token by a call takes the commit for final, and may record elsewhere that the work
+ * is done. A crash must not undo it. The setting is raised this late so that no SET, savepoint or
+ * function exit can lower it again. PostgreSQL always flushes a prepared transaction.
+ */
+static void
+flush_this_commit(void)
+{
+	if (synchronous_commit == SYNCHRONOUS_COMMIT_OFF)
+		(void) set_config_option("synchronous_commit", "local", PGC_USERSET, PGC_S_SESSION,
+								 GUC_ACTION_LOCAL, true, 0, false);
+}
+
 static void
 on_xact(XactEvent event, void *arg)
 {
 	switch (event)
 	{
+		case XACT_EVENT_PRE_COMMIT:
+			if (fence.must_flush)
+				flush_this_commit();
+			break;
 		case XACT_EVENT_COMMIT:
 		case XACT_EVENT_ABORT:
 		case XACT_EVENT_PREPARE:
@@ -191,6 +210,7 @@ on_xact(XactEvent event, void *arg)
 			fence.passes = NULL;
 			fence.last = NULL;
 			fence.npasses = fence.maxpasses = 0;
+			fence.must_flush = false;
 			break;
 		default:
 			break;
@@ -798,6 +818,7 @@ zkl_fence_present(Oid function, const char *resource, int64 token)
 
 	pass(function, resource, token, true);
 	known = pass_at_this_level(resource);
+	fence.must_flush = true;
 	if (known->presented != token)
 	{
 		known->presented = token;

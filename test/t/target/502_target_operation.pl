@@ -102,8 +102,8 @@ like(run_file($node, $db, undef, 'BEGIN; ALTER SCHEMA public OWNER TO visitor; G
 	'after a change of owner, the hint keeps the marks');
 like(run_file($node, $db, 'owner', 'BEGIN; DROP VIEW zk_fence_remote'), qr/WARNING: .*only a part of that level: billing$/m, 'a run reports an incomplete level');
 unlike(install_target($node, $db), qr/WARNING/, 'and not a complete one');
-install_target($node, $db, 'DROP TRIGGER again ON zk_fence_remote; ALTER TABLE zk_fence DISABLE TRIGGER protect');
-is(as('owner', q{SELECT count(*) FROM pg_trigger WHERE tgrelid::regclass::text ~ '^zk_' AND tgenabled = 'O'}), 4, 'a run repairs the triggers');
+install_target($node, $db, 'DROP TRIGGER again ON zk_fence_remote; ALTER TABLE zk_fence DISABLE TRIGGER protect; ALTER TABLE zk_fence_writer DISABLE TRIGGER flush');
+is(as('owner', q{SELECT count(*) FROM pg_trigger WHERE tgrelid::regclass::text ~ '^zk_' AND tgenabled = 'O'}), 5, 'a run repairs the triggers');
 
 like($owner->query("BEGIN; SET lock_timeout = '1 h'; " . slurp_file(target_file()) . 'SHOW search_path; SHOW lock_timeout'), qr/^"\$user", public\n1h\z/m, 'a run keeps the settings');
 my $second = session('owner');

@@ -60,11 +60,17 @@ foreach my $case ([qw(1.3 public)], [qw(1.3 zk)], [qw(1.4 public)], [qw(1.4 zk)]
 	$job->query("SELECT zk_fence_check('job', 6); INSERT INTO entry VALUES (6)");
 	must('owner', 'ALTER DEFAULT PRIVILEGES GRANT ALL ON FUNCTIONS TO backup');
 
-	unlike(install_target($node, $db, $path), qr/revoked|WARNING/, 'the update revokes nothing, and does not wait for a job');
+	my $messages = install_target($node, $db, $path);
+	ok($messages =~ s/WARNING: .*its trigger "flush" was not created//, 'the update does not wait for a job, and names what is left');
+	unlike($messages, qr/revoked|WARNING/, 'it revokes nothing');
 	is(must('owner', $marks), $before, 'it keeps the marks');
-	is(must('owner', $path . $objects), $expected, 'functions, guards and grants are those of a new installation');
+	is(must('owner', $path . $objects), $expected =~ s/^CREATE CONSTRAINT TRIGGER flush .*\n//mr, 'functions, guards and grants are those of a new installation');
 	is($job->query(q{INSERT INTO zk_fence_remote VALUES ('other', 1) RETURNING passed}), 't', 'the job can still present a token');
 	is($job->query('INSERT INTO entry VALUES (6); COMMIT; SELECT count(*) FROM entry'), 2, 'the job commits');
+	unlike(install_target($node, $db, $path), qr/revoked|WARNING/, 'the next run has no warning');
+	is(must('owner', $path . $objects), $expected, 'and completes the update');
+	$job->query("BEGIN; SELECT zk_fence_check('job', 6)");
+	unlike(install_target($node, $db, $path), qr/WARNING/, 'a later run needs no pause between jobs');
 	$job->quit;
 	like(as('billing', "$path SELECT zk_fence_check('job', 5)"), qr/ZK002/, 'a stale token is refused');
 	like(as('billing', "$path INSERT INTO entry VALUES (6)"), qr/ZK004/, 'so is a write without a token');
