@@ -97,7 +97,10 @@ DECLARE
 	END IF$$;
 
 	-- Identifies the row "mark" of zk_fence until its next token or reset, whatever the session's settings.
-	fingerprint CONSTANT pg_catalog.text := $$hashtextextended(mark.resource || encode(timestamptz_send(mark.advanced_at), 'hex'), mark.token)$$;
+	-- It has 48 bits, so that monitoring does not take the sequence that keeps it for nearly used up.
+	-- It is never 1, the value of a new sequence.
+	fingerprint CONSTANT pg_catalog.text :=
+		$$(2 + (hashtextextended(mark.resource || encode(timestamptz_send(mark.advanced_at), 'hex'), mark.token) & 281474976710655))$$;
 
 	-- Makes the commit durable. This outlasts a function with SET clauses, unless one names this setting.
 	flush_commit CONSTANT pg_catalog.text := $$IF current_setting('synchronous_commit') = 'off' THEN
@@ -238,7 +241,21 @@ BEGIN
 	-- The fingerprint of the latest outdated mark, whose own token is stale. A transaction's first token was
 	-- higher than that mark, but its snapshot was too old. A sequence keeps its value after the rollback.
 	IF to_regclass(place || '.zk_fence_outdated') IS NULL THEN
-		EXECUTE format('CREATE SEQUENCE %1$s.zk_fence_outdated MINVALUE -9223372036854775808 OWNED BY %1$s.zk_fence_writer.presented', place);
+		EXECUTE format('CREATE SEQUENCE %1$s.zk_fence_outdated OWNED BY %1$s.zk_fence_writer.presented', place);
+	END IF;
+
+	-- Version 1.6 kept all 64 bits of the hash. The new functions work with its sequence too.
+	EXECUTE format($$SELECT seqmin < 0 OR last_value > 2 + 281474976710655 AS is_old, 2 + (last_value & 281474976710655) AS value
+		FROM %s.zk_fence_outdated s JOIN pg_sequence ON seqrelid = s.tableoid$$, place) INTO item;
+	IF item.is_old THEN
+		BEGIN
+			PERFORM set_config('lock_timeout', '500ms', true);
+			EXECUTE format('ALTER SEQUENCE %s.zk_fence_outdated MINVALUE 1 NO MAXVALUE START 1 RESTART %s', place, item.value);
+			PERFORM set_config('lock_timeout', '10s', true);
+		EXCEPTION WHEN lock_not_available THEN
+			RAISE WARNING 'sequence %.zk_fence_outdated is in use, and was not updated', place
+				USING DETAIL = 'Until it is, monitoring can report that the sequence is nearly used up.', HINT = 'Run the file again later.';
+		END;
 	END IF;
 
 	-- The view shows whether a reset has cleared the tick, which presented_by records as in the extension.
