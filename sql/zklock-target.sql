@@ -102,6 +102,13 @@ DECLARE
 	fingerprint CONSTANT pg_catalog.text :=
 		$$(2 + (hashtextextended(mark.resource || encode(timestamptz_send(mark.advanced_at), 'hex'), mark.token) & 281474976710655))$$;
 
+	-- A transaction that has used a mark's own token needs that token for its retry, so it outdates no mark.
+	-- The rollback of a savepoint removes every trace of that use, except for the lock that a function
+	-- takes on a sequence. That lock stands for all resources.
+	note_retry CONSTANT pg_catalog.text := $$PERFORM pg_sequence_last_value('@schema@.zk_fence_outdated')$$;
+	may_outdate CONSTANT pg_catalog.text := $$NOT EXISTS (SELECT FROM pg_locks l
+		WHERE l.pid = pg_backend_pid() AND l.relation = to_regclass('@schema@.zk_fence_outdated')::oid AND l.mode = 'RowExclusiveLock')$$;
+
 	-- Makes the commit durable. This outlasts a function with SET clauses, unless one names this setting.
 	flush_commit CONSTANT pg_catalog.text := $$IF current_setting('synchronous_commit') = 'off' THEN
 		PERFORM set_config('synchronous_commit', 'local', true);
@@ -402,6 +409,7 @@ CREATE OR REPLACE FUNCTION @schema@.zk_fence_lock(job text, offered bigint) RETU
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
 	mark @schema@.zk_fence;
+	in_savepoint boolean;
 BEGIN
 	-- Unlike FOR UPDATE, this also serializes the first writers, who find no row.
 	INSERT INTO @schema@.zk_fence AS f (resource, token, advanced_at, presented_by) VALUES (job, 0, clock_timestamp(), 'nobody')
@@ -417,7 +425,11 @@ BEGIN
 	-- Every transaction writes this row. In REPEATABLE READ, a snapshot that misses one then gets 40001.
 	INSERT INTO @schema@.zk_fence_writer AS w (resource, xid, began) VALUES (job, pg_current_xact_id(), now())
 	ON CONFLICT (resource) DO UPDATE SET xid = excluded.xid, began = excluded.began, previous_xid = w.xid, presented = NULL
-	WHERE (w.xid, w.began) <> (excluded.xid, excluded.began);
+	WHERE (w.xid, w.began) <> (excluded.xid, excluded.began)
+	RETURNING w.xmin <> w.xid::xid INTO in_savepoint;
+	IF in_savepoint AND offered = mark.token THEN
+		@note_retry@;
+	END IF;
 	RETURN mark;
 END $$;
 
@@ -446,7 +458,7 @@ CREATE OR REPLACE FUNCTION @schema@.zk_fence_refuse(job text, offered bigint, re
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 BEGIN
 	PERFORM setval('@schema@.zk_fence_outdated', replaced) FROM @schema@.zk_fence f
-	WHERE f.resource = job COLLATE "C" AND f.lower_xid <> pg_current_xact_id();
+	WHERE f.resource = job COLLATE "C" AND f.lower_xid <> pg_current_xact_id() AND @may_outdate@;
 	RAISE serialization_failure USING MESSAGE = format('could not serialize access to "%s" under fencing token %s', job, offered),
 		DETAIL = 'A transaction that had presented a lower token ended after the current snapshot was taken, so its writes are not visible.',
 		HINT = 'Repeat the transaction, and run SELECT zk_fence_check(...) as a separate statement before the write. If the error recurs, first commit that statement in a separate transaction.';
@@ -472,10 +484,14 @@ BEGIN
 		BEGIN
 			INSERT INTO @schema@.zk_fence_writer (resource, xid, began)
 			SELECT w.resource, w.xid, w.began FROM @schema@.zk_fence_writer w, @schema@.zk_fence f
-			WHERE w.resource = job COLLATE "C" AND f.resource = job COLLATE "C" AND f.token < offered
+			WHERE w.resource = job COLLATE "C" AND f.resource = job COLLATE "C" AND f.token <= offered
 			ON CONFLICT DO NOTHING;
 		EXCEPTION WHEN serialization_failure THEN
-			PERFORM setval('@schema@.zk_fence_outdated', @schema@.zk_fence_replaced(job, offered));
+			IF @schema@.zk_fence_replaced(job, offered) IS NULL THEN
+				@note_retry@;
+				RAISE serialization_failure USING MESSAGE = SQLERRM;
+			END IF;
+			PERFORM setval('@schema@.zk_fence_outdated', @schema@.zk_fence_replaced(job, offered)) WHERE @may_outdate@;
 			RAISE serialization_failure USING MESSAGE = SQLERRM,
 				HINT = 'Repeat the transaction. If the error recurs, first commit SELECT zk_fence_check(...) in a separate READ COMMITTED transaction.';
 		END;
@@ -781,6 +797,7 @@ END $$;
 	$functions$;
 	commands := replace(replace(replace(commands, '@check_owner@', check_owner), '@check_caller@', check_caller), '@checked@', checked);
 	commands := replace(replace(replace(commands, '@compared@', compared), '@fingerprint@', fingerprint), '@flush_commit@', flush_commit);
+	commands := replace(replace(commands, '@note_retry@', note_retry), '@may_outdate@', may_outdate);
 	commands := replace(commands, '@functions@', (SELECT string_agg(format('to_regprocedure(%L)', '@schema@.' || f), ', ') FROM unnest(functions) f));
 
 	added := ARRAY(SELECT place || '.' || f FROM unnest(functions) f WHERE is_update AND to_regprocedure(place || '.' || f) IS NULL);

@@ -101,6 +101,8 @@ typedef struct LastPass
 {
 	char	   *resource;
 	int			index;
+	int64		lowest;			/* token that was offered and not stale, even
+								 * in a savepoint that was rolled back */
 	char		status;			/* for simplehash.h */
 } LastPass;
 
@@ -154,15 +156,19 @@ PG_FUNCTION_INFO_V1(zkl_fence_reset);
  * ------------------------------------------------------------------------
  */
 
+/* The result is valid until another resource gets its first pass. */
+static LastPass *
+find_last_pass(const char *resource)
+{
+	return fence.last != NULL ? last_pass_lookup(fence.last, unconstify(char *, resource)) : NULL;
+}
+
 /* Return the pass that is valid for the resource, or NULL. */
 static Pass *
 find_pass(const char *resource)
 {
-	LastPass   *last;
+	const LastPass *last = find_last_pass(resource);
 
-	if (fence.last == NULL)
-		return NULL;
-	last = last_pass_lookup(fence.last, unconstify(char *, resource));
 	return last != NULL ? &fence.passes[last->index] : NULL;
 }
 
@@ -326,6 +332,7 @@ pass_at_this_level(const char *resource)
 	int			level = GetCurrentTransactionNestLevel();
 	Pass	   *outer = find_pass(resource);
 	Pass		pass = {.level = level, .outer = -1};
+	LastPass   *last;
 	bool		found;
 
 	if (outer != NULL && outer->level == level)
@@ -357,7 +364,10 @@ pass_at_this_level(const char *resource)
 	}
 	if (fence.last == NULL)
 		fence.last = last_pass_create(TopTransactionContext, 8, NULL);
-	last_pass_insert(fence.last, pass.resource, &found)->index = fence.npasses;
+	last = last_pass_insert(fence.last, pass.resource, &found);
+	last->index = fence.npasses;
+	if (!found)
+		last->lowest = PG_INT64_MAX;
 	fence.passes[fence.npasses] = pass;
 	return &fence.passes[fence.npasses++];
 }
@@ -484,6 +494,8 @@ pass(Oid function, const char *resource, int64 token, bool call)
 	Pass	   *known = find_pass(resource);
 	bool		first = known == NULL || known->passed == 0;
 	char		name[ZKL_NAME_MAX + 1];
+	int64		lowest_before;
+	int64		lowest;
 	ZklMark		mark;
 
 	if (known != NULL && token > 0 && known->passed == token)
@@ -498,10 +510,16 @@ pass(Oid function, const char *resource, int64 token, bool call)
 	refuse_number(token);
 	refuse_future(resource, token);
 
-	mark = zkl_mark_advance(function, resource, token,
-							known != NULL ? known->before : InvalidTransactionId,
-							first ? NULL : &known->written, call);
+	/* A retry offers this token again, even if its error is caught now. */
+	known = pass_at_this_level(resource);
+	lowest_before = find_last_pass(resource)->lowest;
+	lowest = Min(lowest_before, token);
+	find_last_pass(resource)->lowest = lowest;
+
+	mark = zkl_mark_advance(function, resource, token, lowest, known->before, first ? NULL : &known->written, call);
 	if (token < mark.token || mark.is_outdated)
+	{
+		find_last_pass(resource)->lowest = lowest_before;
 		ereport(ERROR,
 				(errcode(ZKL_ERRCODE_STALE_FENCING_TOKEN),
 				 errmsg("fencing token " INT64_FORMAT " for \"%s\" is stale", token, resource),
@@ -510,13 +528,14 @@ pass(Oid function, const char *resource, int64 token, bool call)
 				 errdetail("The newest token is " INT64_FORMAT ", presented by %s.",
 						   mark.token, zkl_mark_describe_presenter(&mark)),
 				 errhint_guard("Roll back, and acquire the lock again before you repeat the work. If a new token is stale too, the coordinator may have been restored or rebuilt: stop all writers, and call zk_fence_reset.")));
+	}
 	known = pass_at_this_level(resource);
 	known->passed = token;
 	known->lower = mark.lower;
 	known->before = mark.last;
 	known->written = mark.written;
 	if (first)
-		known->replaced = token > mark.token ? mark.fingerprint : 0;
+		known->replaced = lowest > mark.token ? mark.fingerprint : 0;
 	fence.epoch++;
 }
 

@@ -586,7 +586,7 @@ lock_resource(const char *resource)
  * for this token; when the token is below it nothing was done.
  */
 ZklMark
-zkl_mark_advance(Oid function, const char *resource, int64 token, TransactionId before,
+zkl_mark_advance(Oid function, const char *resource, int64 token, int64 lowest, TransactionId before,
 				 const ItemPointerData * written, bool call)
 {
 	ZklMark		mark;
@@ -629,7 +629,7 @@ zkl_mark_advance(Oid function, const char *resource, int64 token, TransactionId 
 
 		/* before we leave our own trace: what fails must fail again */
 		zkl_refuse_old_snapshot(function, resource, token, mark.lower,
-								written == NULL && token > mark.token ? mark.fingerprint : 0, call);
+								lowest > mark.token ? mark.fingerprint : 0, call);
 		if (!lock_row(&table))
 			continue;
 		if (token > mark.token)

@@ -35,11 +35,12 @@ typedef struct ZklMark
  * With the resource locked until the end of the transaction: compare "token" with the
  * mark, and lock the row or raise it. Returns the mark as it was, with "lower" as it is
  * for this token; when the token is below it nothing was done. "function": the one that
- * was called, whose extension's table it is; "before": the transaction that had passed
+ * was called, whose extension's table it is; "lowest": the lowest token that a retry of this
+ * transaction would need, including "token"; "before": the transaction that had passed
  * last when we did first; "written": from this transaction's last pass, or NULL if this
  * is its first; "call": see zkl_refuse_old_snapshot().
  */
-extern ZklMark zkl_mark_advance(Oid function, const char *resource, int64 token,
+extern ZklMark zkl_mark_advance(Oid function, const char *resource, int64 token, int64 lowest,
 								TransactionId before, const ItemPointerData * written, bool call);
 
 /* Set the mark, whatever it is. All that was presented before counts as lower. */

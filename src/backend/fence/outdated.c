@@ -9,7 +9,8 @@
  * refuse the token of an outdated mark.
  *
  * Only the first token counts, because a transaction that began with the mark's token needs that token
- * for its retry. The higher token is not remembered, because a mistyped one would refuse later holders.
+ * for its retry, even if it has rolled back that savepoint. The higher token is not remembered, because a
+ * mistyped one would refuse later holders.
  *
  * A ring in shared memory has the fingerprints of the latest outdated marks. A new mark or a reset
  * changes the fingerprint, so no entry has to be removed. Safety does not depend on the ring: a

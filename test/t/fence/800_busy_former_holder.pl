@@ -74,6 +74,38 @@ END
 	start_over();
 	is(outcome($holder->query('BEGIN;' . insert(42) . '; ROLLBACK;' . insert(41))), 'ok', "$side: an ordinary rollback changes nothing");
 
+	# The transaction starts with these statements. The former holder then writes, and token 42 is refused.
+	my $undone = sub { return join '', map { "SAVEPOINT s; $_; ROLLBACK TO s;" } @_; };
+	foreach my $level ('READ COMMITTED', 'REPEATABLE READ', 'SERIALIZABLE')
+	{
+		foreach my $case (
+			[ ok => $undone->(insert(41)) ],
+			[ ok => $undone->(check(41)) ],
+			[ ok => $undone->(insert(42), insert(41)) ],
+			[ ok => $undone->(insert(41), insert(42)) ],
+			[ ok => $undone->(insert(41, 42)) ],
+			[ ok => $undone->('SAVEPOINT inner_one;' . insert(41) . '; RELEASE inner_one') ],
+			[ ok => $undone->(check(41), q{SELECT zk_fence_check('other', 1)}) ],
+			[ ok => 'DO $$ BEGIN ' . insert(41) . '; RAISE unique_violation; EXCEPTION WHEN unique_violation THEN END $$;' ],
+			[ ZK002 => $undone->(insert(42)) ],
+			[ ZK002 => $undone->(insert(40)) ],
+			[ ZK002 => q{SELECT zk_fence_check('other', 1);} ])
+		{
+			my ($expected, $start) = @$case;
+			start_over();
+			$former->query(q{SELECT zk_fence_check('other', 1)});
+			$holder->query("BEGIN ISOLATION LEVEL $level; $start");
+			is(contend(insert(42) . '; ROLLBACK') . ' ' . outcome($holder->query(insert(41))), "ok 40001 $expected", "$side, $level: token 41 after $start");
+		}
+	}
+
+	# Both tokens are refused in their savepoints. The extension refuses the mark's token only after a lower one.
+	start_over();
+	$holder->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
+	$former->query($side eq 'extension' ? q{SELECT zk_fence_reset('r/1', 41)} : insert(41));
+	is(join(' ', map { outcome($holder->query($_)) } $undone->(insert(41)), $undone->(insert(42)), 'ROLLBACK;' . insert(41)),
+		'40001 40001 ok', "$side: the retry of a token that was itself refused passes");
+
 	# A separate check can build its name, but not with a function that reads.
 	my %expected = (
 		(map { $_ => 'ok' } q{format('r/%s', 1)}, q{concat('r/', 1)}, q{'r/' || 1}, q{replace(current_database(), 'postgres', 'r/1')}),
