@@ -12,6 +12,9 @@
  * time, repeatedly, or never; so an event that only causes a read is modeled as a read at any time. Any
  * deletion can rewrite another key, so a waiter does not trust the releasing server.
  *
+ * With WITH_TRIES, each request of slot 0 is a try, which ends if it is not first. It disregards
+ * a key of its own server that no request wants any more, even if that request never learned of the key.
+ *
  * With WITH_DIVERGED, the first server can connect to a diverged member. That member lacks the other
  * server's key, and never passes its check. The server later connects to a good member again.
  *
@@ -19,15 +22,17 @@
  *	no_conflict		No lock is granted while a conflicting one is held under a live lease.
  *	tokens_increase	The token of an exclusive grant exceeds that of each earlier grant.
  *	no_key_left		A request that has ended has no key.
+ *	busy_has_cause	A try does not fail only because of a key that its own server has given up.
  *
  * Stands for:
  *	src/etcd/queue.c		zkl_etcd_queue_wanted(), zkl_etcd_queue_created(), zkl_etcd_queue_looked(),
  *							zkl_etcd_queue_saw_all(), zkl_etcd_queue_deleted(), zkl_etcd_queue_unknown(),
  *							zkl_etcd_queue_fenced(), zkl_etcd_queue_vanished(), zkl_etcd_queue_settle(),
  *							zkl_etcd_queue_handed_over(), zkl_etcd_queue_succeed(), zkl_etcd_queue_leave(),
- *							zkl_etcd_queue_forget_reads(), count_ahead(), lose_key(), leave_if_possible()
+ *							zkl_etcd_queue_forget_reads(), zkl_etcd_queue_has_given_up(), count_ahead(),
+ *							lose_key(), leave_if_possible()
  *	src/etcd/contenders.c	etcd_want(), etcd_let_go(), etcd_may_grant(), etcd_contenders_forget_reads()
- *	src/etcd/writes.c		add_delete(), add_look()
+ *	src/etcd/writes.c		add_delete(), add_look(), is_leaving()
  *	src/etcd/watches.c		on_own()
  *	src/etcd/handover.c		etcd_handover_add(), etcd_handover_take()
  *
@@ -36,14 +41,14 @@
  * Assumed: a member that has passed its check is linearizable; and a server's keys expire only after its
  * deadline, which test/unit/test_etcd_search.c checks.
  *
- * Not modeled: tries, downgrades, several writes in one transaction, a full database, orphaned keys, a new
- * worker, a new session after an expiry, a restore, and whether a waiter is ever granted.
+ * Not modeled: a try's first look, downgrades, several writes in one transaction, a full database, orphaned
+ * keys, a new worker, a new session after an expiry, a restore, and whether a waiter is ever granted.
  *
  * Copyright (c) 2026, zklock developers
  */
 #include "invariant.inc"
 
-hidden byte no_conflict, tokens_increase, no_key_left;
+hidden byte no_conflict, tokens_increase, no_key_left, busy_has_cause;
 
 #ifndef REQUESTS
 #define REQUESTS	3
@@ -97,13 +102,18 @@ typedef Queue
 	byte		looked_at;		/* the revision of that look */
 
 	/* the reply that is on its way */
-	byte		reply_revision, reply_created, reply_ahead, reply_pred, reply_pred_created
+	byte		reply_revision, reply_created, reply_ahead, reply_pred, reply_pred_created;
+	byte		reply_neighbor	/* a try: the key of the server's other slot, if it is ahead */
 };
 Queue	queue[SLOTS];
 
+/* only with WITH_TRIES, and of slot 1 */
+byte	shown;					/* Place.created: its latest key that a reply has shown */
+byte	began_at;				/* for the invariant: the revision at which its request began */
+
 byte	requests, faults;		/* how many there have been */
 byte	highest_token;
-hidden byte j, holders;
+hidden byte j, holders, disregarded;
 
 #define me				queue[_pid]
 #define neighbor		queue[1 - _pid]		/* the other slot of the first server */
@@ -113,6 +123,16 @@ hidden byte j, holders;
 #define CONFLICTS(j)	(!me.reads || !key_reads[j] && !NO_WRITER_CONFLICT)
 #define UNCHECKED		(at_diverged && server(_pid) == 0)
 #define MAY_FAIL		(faults < FAULTS)
+
+#define TRIES			(WITH_TRIES && _pid == 0)
+#define IS_TRACKED		(WITH_TRIES && _pid == 1)
+
+/* is_leaving(), zkl_etcd_queue_has_given_up(): does no request want the neighbor's key "c"? */
+#define GIVEN_UP(c) \
+	(neighbor.state == ENDED || neighbor.state == NEW && neighbor.under_way == NOTHING || \
+	 (neighbor.created -> neighbor.created != c || neighbor.state == LEAVING : \
+	  c <= shown || neighbor.state == LEAVING && !NO_UNANSWERED_KEY || NO_UNSURE_OWNER))
+#define IS_WANTED(c)	(neighbor.state != ENDED && neighbor.state != LEAVING && c > began_at)
 
 /* zkl_etcd_queue_wanted() */
 #define WANTS_CREATE	(IDLE && me.state == NEW && !expired[server(_pid)])
@@ -160,6 +180,7 @@ inline read_queue()
 		if
 		:: key[j] && key[j] < (me.created -> me.created : key[_pid]) && CONFLICTS(j) && !(UNCHECKED && server(j) == 1) ->
 			me.reply_ahead++;
+			me.reply_neighbor = (TRIES && j == 1 -> key[j] : me.reply_neighbor);
 			if
 			:: key[j] > me.reply_pred_created -> me.reply_pred = j; me.reply_pred_created = key[j]
 			:: else
@@ -174,11 +195,17 @@ inline read_queue()
  * What the worker does
  */
 
+inline begin()
+{
+	requests++; me.state = NEW; began_at = (IS_TRACKED -> revision : began_at)
+}
+
 /* The reply has arrived, or will be ignored. */
 inline end_call()
 {
 	me.under_way = NOTHING;
-	me.reply_revision = 0; me.reply_created = 0; me.reply_ahead = 0; me.reply_pred = 0; me.reply_pred_created = 0
+	me.reply_revision = 0; me.reply_created = 0; me.reply_ahead = 0; me.reply_pred = 0; me.reply_pred_created = 0;
+	me.reply_neighbor = 0
 }
 
 inline forget_pred()
@@ -203,7 +230,7 @@ inline leave_if_possible()
 {
 	if
 	:: me.state == LEAVING && IDLE && !me.created && me.doubt == SURE ->
-		me.state = ENDED; me.first = false; me.reads = false
+		me.state = ENDED; me.first = false; me.reads = false; began_at = (IS_TRACKED -> 0 : began_at)
 	:: else
 	fi
 }
@@ -218,8 +245,17 @@ inline take_look()
 		me.created = (me.created -> me.created : me.reply_created);
 		me.doubt = SURE;
 		me.state = (me.state == LEAVING -> LEAVING : QUEUED);
+		shown = (IS_TRACKED && (me.under_way == CREATE || !NO_SHOWN_BY_LOOK) -> me.created : shown);
 		if
-		:: me.state == QUEUED && !me.first ->
+		:: me.state == QUEUED && !me.first && TRIES ->
+			disregarded = me.reply_neighbor && GIVEN_UP(me.reply_neighbor);
+			if
+			:: me.reply_ahead - disregarded < PERMITS -> become_first()
+			:: else ->
+				invariant(busy_has_cause, me.reply_ahead > PERMITS || !me.reply_neighbor || IS_WANTED(me.reply_neighbor));
+				me.state = LEAVING
+			fi
+		:: me.state == QUEUED && !me.first && !TRIES ->
 			if
 			:: me.reply_ahead < PERMITS + NO_PERMIT_COUNT -> become_first()
 			:: else ->
@@ -268,8 +304,8 @@ active [SLOTS] proctype slot()
 	:: invariant(no_key_left, me.state != ENDED || !key[_pid])
 
 	/* A backend requests the lock: etcd_want() */
-	:: d_step { me.state == ENDED && requests < REQUESTS -> requests++; me.state = NEW }
-	:: d_step { me.state == ENDED && requests < REQUESTS && WITH_READERS -> requests++; me.state = NEW; me.reads = true }
+	:: d_step { me.state == ENDED && requests < REQUESTS -> begin() }
+	:: d_step { me.state == ENDED && requests < REQUESTS && WITH_READERS -> begin(); me.reads = true }
 
 	/* It releases or cancels: etcd_let_go(), zkl_etcd_queue_leave(). An unsent request would just end. */
 	:: d_step { me.state != ENDED && me.state != LEAVING && (me.state != NEW || !IDLE) ->

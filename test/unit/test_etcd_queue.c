@@ -6,7 +6,8 @@
  * In the random runs a few servers want one lock from an etcd that is a list of keys here.
  * Requests are executed at once, late or never, answers are lost, events too; sessions
  * end. Writes are answered with NOSPACE, executed or not, and deleted keys return as after a
- * restore. What must hold: nobody holds beside somebody in conflict, or by an orphan; when all is calm
+ * restore. What must hold: nobody holds beside somebody in conflict, or by an orphan; no try fails only
+ * because of keys that its own server has given up; when all is calm
  * everybody who waits gets his turn; and at the end no key is left.
  *
  * Copyright (c) 2026, zklock developers
@@ -444,6 +445,27 @@ test_next(void)
 	CHECK(!succeeds(&one), "a_waiter_whose_key_was_made_anew: others may be between");
 }
 
+static void
+test_given_up(void)
+{
+	begin(ZKL_MODE_EXCLUSIVE, 0, false);
+	send_it(ZKL_ETCD_WANT_CREATE, "a key is wanted");
+	zkl_etcd_queue_unknown(&q);
+	CHECK(!zkl_etcd_queue_has_given_up(&q, 7, 5), "a request without a reply can own a new key");
+	CHECK(zkl_etcd_queue_has_given_up(&q, 5, 5), "but not one that an earlier reply has shown");
+	zkl_etcd_queue_leave(&q);
+	CHECK(zkl_etcd_queue_has_given_up(&q, 7, 5), "it gives the key up without knowing it");
+
+	/*
+	 * After a restart of the worker, neither user of a shared key may know
+	 * it.
+	 */
+	zkl_etcd_queue_adopt(&q, ZKL_MODE_WRITE, 0, false, false, 0);
+	zkl_etcd_queue_shared(&q);
+	zkl_etcd_queue_leave(&q);
+	CHECK(!zkl_etcd_queue_has_given_up(&q, 7, 7), "a shared key can serve the other request");
+}
+
 /* ------------------------------------------------------------------------
  * At random
  * ------------------------------------------------------------------------
@@ -466,6 +488,7 @@ typedef struct SimSlot
 {
 	bool		used;
 	int			key;			/* whose name it has, -1 = none */
+	int64_t		began_at;		/* the revision at its start */
 	ZklEtcdQueue queue;
 } SimSlot;
 
@@ -489,6 +512,7 @@ typedef struct Pending
 	int64_t		revision;
 	ZklEtcdContender others[KEYS];
 	char		names[KEYS][12];
+	bool		orphans[KEYS];	/* by key */
 } Pending;
 
 static uint64_t seed;
@@ -496,6 +520,7 @@ static int64_t revision;
 static Key	keys[KEYS];
 static Key	deleted[KEYS];		/* the last deleted key of each name */
 static int64_t shown[SERVERS];	/* the highest revision in an answer */
+static int64_t shown_key[KEYS]; /* Place.created */
 static SimSlot slots[SERVERS][SLOTS];
 static int	fence[SERVERS];
 static bool unfenced[SERVERS];	/* something is unknown */
@@ -509,6 +534,8 @@ static int	nnospace;			/* creations executed, then answered with
 static int	ncollisions;		/* creations that met an orphan */
 static int	nnext;				/* had the lock by the one before leaving */
 static int	nshown;				/* saw who was ahead by their creation */
+static int	nunanswered;		/* keys that a try disregarded, and that their
+								 * request did not know */
 static int	nfollow;			/* waited without a look at first */
 
 static int
@@ -653,6 +680,7 @@ show_queue(Pending *p)
 		p->others[p->n].created = keys[k].created;
 		p->others[p->n].reads = keys[k].reads;
 		p->others[p->n].key = p->names[p->n];
+		p->orphans[k] = keys[k].orphan;
 		p->n++;
 	}
 }
@@ -794,11 +822,62 @@ send_wanted(int server, int i)
 static void
 show(SimSlot *slot, const Pending *p)
 {
-	if (zkl_etcd_queue_wanted(&slot->queue) != ZKL_ETCD_WANT_LOOK)
+	if (zkl_etcd_queue_wanted(&slot->queue) != ZKL_ETCD_WANT_LOOK || slot->queue.try)
 		return;
 	zkl_etcd_queue_sent(&slot->queue, ZKL_ETCD_WANT_LOOK);
 	zkl_etcd_queue_looked(&slot->queue, p->created, p->created, p->others, p->n);
 	nshown++;
+}
+
+/* The first request that has this key's name, as in etcd_user_of(), or NULL. */
+static const ZklEtcdQueue *
+user_of(int key)
+{
+	for (int i = 0; i < SLOTS; i++)
+		if (slots[key / SLOTS][i].used && slots[key / SLOTS][i].key == key)
+			return &slots[key / SLOTS][i].queue;
+	return NULL;
+}
+
+/* Does a request still want this key? Unlike a worker, the simulation knows when each one began. */
+static bool
+is_wanted(int key, int64_t created)
+{
+	for (int i = 0; i < SLOTS; i++)
+	{
+		const SimSlot *slot = &slots[key / SLOTS][i];
+
+		if (slot->used && slot->key == key && slot->queue.state != ZKL_ETCD_LEAVING &&
+			(slot->queue.created != 0 ? slot->queue.created == created : created > slot->began_at))
+			return true;
+	}
+	return false;
+}
+
+/* Reports a look as take_look() does: a try disregards the keys that its server has given up. */
+static void
+take_look(SimSlot *slot, const Pending *p)
+{
+	ZklEtcdContender others[KEYS];
+	bool		was_leaving = slot->queue.state == ZKL_ETCD_LEAVING;
+	int			n = 0;
+	int			causes = 0;
+
+	for (int i = 0; i < p->n; i++)
+	{
+		int			key = (int) strtol(p->others[i].key, NULL, 10);
+		const ZklEtcdQueue *user = user_of(key);
+
+		causes += key / SLOTS != p->server || p->orphans[key] || is_wanted(key, p->others[i].created);
+		if (!slot->queue.try || key / SLOTS != p->server ||
+			(user != NULL && !zkl_etcd_queue_has_given_up(user, p->others[i].created, shown_key[key])))
+			others[n++] = p->others[i];
+		else if (user != NULL && user->created == 0 && user->state == ZKL_ETCD_LEAVING)
+			nunanswered++;
+	}
+	zkl_etcd_queue_looked(&slot->queue, p->revision, p->created, others, n);
+	if (!was_leaving && slot->queue.fault == ZKL_ETCD_BUSY && causes < (lock_mode == ZKL_MODE_PERMIT ? PERMITS : 1))
+		violation = "a try fails because of keys that its server has given up";
 }
 
 static void
@@ -811,6 +890,8 @@ take_answer(Pending *p)
 		return;
 	if (p->created > shown[p->server])
 		shown[p->server] = p->created;
+	if (p->key >= 0 && p->created > shown_key[p->key])
+		shown_key[p->key] = p->created;
 	if (p->n < 0)
 	{
 		unfenced[p->server] = true;
@@ -838,7 +919,7 @@ take_answer(Pending *p)
 				zkl_etcd_queue_downgraded(&slot->queue);
 				break;
 			case ZKL_ETCD_WANT_LOOK:
-				zkl_etcd_queue_looked(&slot->queue, p->revision, p->created, p->others, p->n);
+				take_look(slot, p);
 				break;
 			case ZKL_ETCD_WANT_NOTHING:
 				break;
@@ -951,6 +1032,7 @@ begin_request(int server, int i)
 
 	slot->used = true;
 	slot->key = -1;
+	slot->began_at = revision;
 	zkl_etcd_queue_init(&slot->queue, mode, PERMITS, chance(30));
 	if (mode != ZKL_MODE_READ || !chance(50))
 		return;
@@ -1020,6 +1102,7 @@ run(uint64_t number)
 	memset(keys, 0, sizeof(keys));
 	memset(deleted, 0, sizeof(deleted));
 	memset(shown, 0, sizeof(shown));
+	memset(shown_key, 0, sizeof(shown_key));
 	memset(slots, 0, sizeof(slots));
 	memset(pending, 0, sizeof(pending));
 	for (int s = 0; s < SERVERS; s++)
@@ -1070,6 +1153,7 @@ main(void)
 	test_limits();
 	test_downgrade();
 	test_next();
+	test_given_up();
 	while (n < first + runs)
 	{
 		run(n);
@@ -1084,5 +1168,6 @@ main(void)
 		  nnext, nfollow, nshown);
 	CHECK(nnospace > (int) runs / 10 && ncollisions > (int) runs / 10,
 		  "%d creations were executed before NOSPACE, %d met an orphan", nnospace, ncollisions);
+	CHECK(nunanswered > (int) runs / 10, "tries disregarded %d keys whose creation was not answered", nunanswered);
 	return check_done();
 }
