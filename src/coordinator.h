@@ -280,7 +280,15 @@ typedef enum ZklQuestionKind
 	 * with subdirectories.
 	 */
 	ZKL_QUESTION_LIST_LOCKS,
-	ZKL_QUESTION_LIST_JOBS
+	ZKL_QUESTION_LIST_JOBS,
+
+	/*
+	 * The first contender of each of several locks. "note.data" has their
+	 * names, each with its terminator, in "note.len" bytes. The answer has a
+	 * row for each of the first names, at least one; ask again for the rest.
+	 * A row's token is 0 if the lock is free or cannot be read.
+	 */
+	ZKL_QUESTION_HOLDERS
 } ZklQuestionKind;
 
 /* A contender for a lock, as its coordinator shows it. */
@@ -341,6 +349,18 @@ typedef struct ZklQuestion
 	bool		reports_work;	/* WRITE_NOTE: it permits no work to start, so
 								 * it need not wait for a check of the server */
 } ZklQuestion;
+
+/* Returns the name with this index in a question of the kind HOLDERS, or NULL after the last one. */
+static inline const char *
+zkl_question_name(const ZklQuestion *question, int index)
+{
+	const char *name = question->note.data;
+	const char *end = name + question->note.len;
+
+	for (; index > 0 && name < end; index--)
+		name += strlen(name) + 1;
+	return name < end ? name : NULL;
+}
 
 /* Sets the folder that has the notes of a kind. */
 static inline void
@@ -636,7 +656,7 @@ typedef struct ZklCoordinatorOps
  * with the same sizes, in case that the number was forgotten.
  * ------------------------------------------------------------------------
  */
-#define ZKL_LIBRARY_NUMBER	10
+#define ZKL_LIBRARY_NUMBER	11
 #define ZKL_LIBRARY_SIZES \
 	{ \
 		sizeof(ZklCoordinatorOps), sizeof(ZklTarget), sizeof(ZklHost), sizeof(ZklWant), \

@@ -17,6 +17,7 @@
 #include "etcd/internal.h"
 
 static void begin(Etcd *etcd, int place, ZklTime now);
+static void begin_holders(Etcd *etcd, int place, ZklTime now);
 static void on_queue(Etcd *etcd, Call *call, const Answer *answer, ZklTime now);
 static void on_blockers(Etcd *etcd, Call *call, const Answer *answer, ZklTime now);
 static void on_found(Etcd *etcd, Call *call, const Answer *answer, ZklTime now);
@@ -88,6 +89,8 @@ etcd_questions_send(Etcd *etcd, ZklTime now)
 		else if (asked->question.kind == ZKL_QUESTION_LIST_LOCKS ||
 				 asked->question.kind == ZKL_QUESTION_LIST_JOBS)
 			etcd_listing_send(etcd, i, now);
+		else if (asked->question.kind == ZKL_QUESTION_HOLDERS)
+			begin_holders(etcd, i, now);
 		else
 			begin(etcd, i, now);
 	}
@@ -359,6 +362,59 @@ on_queue(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 	if (!asked->with_members)
 		etcd_beside_tell(etcd, txn, 1, asked->question.name);
 	etcd_asked_answer(etcd, call->place, rows, ZKL_ANSWER_OK, "");
+}
+
+static void
+on_holders(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
+{
+	Asked	   *asked = etcd_asked_of(etcd, call, answer, now);
+	const EtcdTxnResponse *txn;
+	ZklAnswer  *rows;
+
+	if (asked == NULL)
+		return;
+	if (etcd_shrink_batches(etcd, answer, asked->nnames))
+	{
+		begin_holders(etcd, call->place, now);
+		return;
+	}
+	if ((txn = etcd_asked_txn(etcd, call, answer)) == NULL)
+		return;
+	rows = etcd_alloc(&etcd->reporter, sizeof(ZklAnswer) + asked->nnames * sizeof(ZklContenderRow));
+	for (int i = 0; i < asked->nnames; i++)
+	{
+		const EtcdRangeResponse *range = etcd_part_range(txn, i);
+
+		if (range != NULL && range->n_kvs > 0)
+			(void) add_row(etcd, rows, zkl_question_name(&asked->question, i), range->kvs[0]);
+		else
+			rows->nrows++;
+	}
+	etcd_asked_answer(etcd, call->place, rows, ZKL_ANSWER_OK, "");
+}
+
+/* Reads the oldest key of each lock in one transaction, as far as the member's limits allow. */
+static void
+begin_holders(Etcd *etcd, int place, ZklTime now)
+{
+	Asked	   *asked = &etcd->asked[place];
+	EtcdTxn    *txn = etcd_txn_new(&etcd->arena);
+	Call	   *call = etcd_call_new(etcd, on_holders);
+	int			most = Min(asked->rows, etcd->batch_max < BATCH_MAX ? etcd->batch_max : ZKL_LIST_ITEMS);
+	const char *name;
+
+	for (asked->nnames = 0; asked->nnames < most && (name = zkl_question_name(&asked->question, asked->nnames)) != NULL; asked->nnames++)
+	{
+		EtcdRange  *range = get_queue(etcd, txn, name);
+
+		range->limit = 1;
+		range->sort_target = ZKLOCK__ETCD__RANGE_REQUEST__SORT_TARGET__CREATE;
+		range->sort_order = ZKLOCK__ETCD__RANGE_REQUEST__SORT_ORDER__ASCEND;
+	}
+	call->place = place;
+	call->turn = ++asked->turn;
+	asked->begun = true;
+	etcd_call_txn(etcd, call, txn, now);
 }
 
 /* Those who hold the lock, as many as were read: all of them may be readers, and more to come. */

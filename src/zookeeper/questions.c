@@ -17,6 +17,7 @@
 #include "zookeeper/internal.h"
 
 static void begin(Zk *zk, int place, ZklTime now);
+static bool send_holders(Zk *zk, int place, ZklTime now);
 static void on_reply(Zk *zk, ZklOp *op, ZklTime now);
 static void on_list(Zk *zk, ZklOp *op, ZklTime now);
 static void on_row(Zk *zk, ZklOp *op, ZklTime now);
@@ -131,7 +132,7 @@ begin(Zk *zk, int place, ZklTime now)
 	const char *root = zk->target.root;
 	bool		lists = is_listing(question);
 	bool		pages = question->kind == ZKL_QUESTION_LIST_LOCKS || question->kind == ZKL_QUESTION_LIST_JOBS;
-	int			rows = lists ? ZKL_ANSWER_ROWS : 0;
+	int			rows = lists || question->kind == ZKL_QUESTION_HOLDERS ? ZKL_ANSWER_ROWS : 0;
 	char		path[ZKL_PATH_SIZE];
 	char		data[ZKL_NODEDATA_SIZE];
 	ZklOp	   *op;
@@ -144,6 +145,11 @@ begin(Zk *zk, int place, ZklTime now)
 	if (pages)
 	{
 		asked->begun = zk_listing_send(zk, place, now);
+		return;
+	}
+	if (question->kind == ZKL_QUESTION_HOLDERS)
+	{
+		asked->begun = send_holders(zk, place, now);
 		return;
 	}
 	if (question->kind == ZKL_QUESTION_READ_NOTE || question->kind == ZKL_QUESTION_WRITE_NOTE)
@@ -427,7 +433,7 @@ on_row(Zk *zk, ZklOp *op, ZklTime now)
 		row->created = op->ctime;
 		row->token = op->czxid;
 	}
-	else if (op->rc != ZKL_RC_NONODE)
+	else if (op->rc != ZKL_RC_NONODE && asked->question.kind != ZKL_QUESTION_HOLDERS)
 	{
 		/* a holder that we may not read is no reason to name somebody else */
 		zk_asked_answer(zk, place, op->rc);
@@ -440,6 +446,64 @@ on_row(Zk *zk, ZklOp *op, ZklTime now)
 		list_members(zk, place, now);
 	else
 		zk_asked_answer(zk, place, ZKL_RC_OK);
+}
+
+/* ------------------------------------------------------------------------
+ * The holders of several locks
+ * ------------------------------------------------------------------------
+ */
+
+/* One lock's contenders have arrived. Reads the first one into that lock's row. */
+static void
+on_holders_list(Zk *zk, ZklOp *op, ZklTime now)
+{
+	int			place = op->place / ZKL_ANSWER_ROWS;
+	int			index = op->place % ZKL_ANSWER_ROWS;
+	Asked	   *asked = zk_asked_of(zk, op, place);
+	char		path[ZKL_PATH_SIZE];
+	ZklOp	   *get;
+
+	if (asked == NULL)
+		return;
+	if (zk->link != LINK_CONNECTED)
+	{
+		asked->begun = false;	/* asked again on the next connection */
+		return;
+	}
+	if (op->rc != ZKL_RC_OK || op->nnames == 0)
+	{
+		if (--asked->pending == 0)
+			zk_asked_answer(zk, place, ZKL_RC_OK);
+		return;
+	}
+	get = zk_op(zk, on_row, -1, now);
+	get->place = op->place;
+	get->turn = op->turn;
+	zkl_node_path(path, zk->target.root, zkl_question_name(&asked->question, index), op->names);
+	asked->begun = zk_sent(zk, zkl_send_get(get, path, false), now);
+}
+
+/* Lists all directories without waiting for a reply. Returns whether the requests were sent. */
+static bool
+send_holders(Zk *zk, int place, ZklTime now)
+{
+	Asked	   *asked = &zk->asked[place];
+	const char *name;
+
+	for (int i = 0; i < ZKL_LIST_ITEMS && (name = zkl_question_name(&asked->question, i)) != NULL; i++)
+	{
+		ZklOp	   *op = zk_op(zk, on_holders_list, -1, now);
+		char		path[ZKL_PATH_SIZE];
+
+		op->place = place * ZKL_ANSWER_ROWS + i;
+		op->turn = asked->turn;
+		op->want_names = true;
+		zkl_dir_path(path, zk->target.root, name);
+		if (!zk_sent(zk, zkl_send_list(op, path, false), now))
+			return false;
+		asked->pending = asked->answer->nrows = i + 1;
+	}
+	return true;
 }
 
 /* ------------------------------------------------------------------------

@@ -3,8 +3,10 @@
  * view.c
  *	  The view zk_jobs.
  *
- * The backend lists the job records page by page. It makes further queries only for a job whose
- * latest attempt has not reported its end, or whose tick is overdue. The result is no snapshot.
+ * The backend lists the job records page by page. It then reads the holders of those jobs of the page
+ * whose tick is overdue, or whose latest attempt has not reported its end. It does that in one query if
+ * their names fit, because all jobs are overdue when their scheduler has stopped. Only an attempt that has
+ * ended without a report needs queries of its own. The result is no snapshot.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -35,6 +37,17 @@
 
 /* A job that starts attempts faster than this many checks can follow is running. */
 #define MAX_CHECKS	3
+
+/* A row in the making. */
+typedef struct Job
+{
+	ZklStore	store;
+	ZklCalendar calendar;
+	bool		has_calendar;
+	TimestampTz now;
+	ZklJobState state;			/* at that time */
+	ZklContenderRow holder;		/* its token is 0 if there is none */
+} Job;
 
 ZKL_SQL_FUNCTION(zkl_jobs_view);
 
@@ -70,30 +83,55 @@ may_see_holders(FunctionCallInfo fcinfo)
 		DatumGetBool(DirectFunctionCall2(has_function_privilege_id, ObjectIdGetDatum(function), CStringGetTextDatum("EXECUTE")));
 }
 
-/* Returns the recorded error, followed by the holder of the job's lock if there is one. */
+/* Returns the recorded error, followed by the holder of the job's lock if that keeps a tick from starting. */
 static const char *
-error_with_holder(FunctionCallInfo fcinfo, const ZklStore *store)
+error_with_holder(FunctionCallInfo fcinfo, const Job *job)
 {
-	ZklQuestion question = {.kind = ZKL_QUESTION_QUEUE};
-	const char *error = store->record.error;
-	ZklDesk    *queue;
+	const char *error = job->store.record.error;
+	const ZklNodeData *holder = &job->holder.data;
 
-	strlcpy(question.name, store->name, sizeof(question.name));
-	queue = zkl_inquire(&question, true, ZKL_STORE_TIMEOUT_MS);
-	for (int i = 0; queue->result == ZKL_ANSWER_OK && i < queue->nrows; i++)
+	if (!job->state.stalled || job->holder.token == 0)
+		return error;
+	return psprintf("%s%sthe job's lock is now held by %s", error, error[0] != '\0' ? "; " : "",
+					holder->pid > 0 && may_see_holders(fcinfo) ?
+					psprintf("server \"%s\", process %d", holder->server, holder->pid) : "another client");
+}
+
+/* Sets the holder of each job. They all stay unknown if the coordinator refuses. */
+static void
+read_holders(Job **jobs, int njobs)
+{
+	while (njobs > 0)
 	{
-		const ZklNodeData *holder = &queue->rows[i].data;
+		ZklQuestion question = {.kind = ZKL_QUESTION_HOLDERS};
+		ZklNote    *names = &question.note;
+		ZklDesk    *answer;
+		int			asked = 0;
 
-		/* A contender without a token has left since the queue was listed. */
-		if (queue->rows[i].token == 0)
-			continue;
-		error = psprintf("%s%sthe job's lock is now held by %s", error, error[0] != '\0' ? "; " : "",
-						 holder->pid > 0 && may_see_holders(fcinfo) ?
-						 psprintf("server \"%s\", process %d", holder->server, holder->pid) : "another client");
-		break;
+		for (; asked < njobs && names->len + strlen(jobs[asked]->store.name) < sizeof(names->data); asked++)
+			names->len += (int) strlcpy(names->data + names->len, jobs[asked]->store.name, sizeof(names->data) - names->len) + 1;
+		answer = zkl_inquire(&question, true, ZKL_STORE_TIMEOUT_MS);
+		if (answer->result != ZKL_ANSWER_OK)
+			return;
+		Assert(answer->nrows > 0 && answer->nrows <= asked);
+		for (int i = 0; i < answer->nrows; i++)
+			jobs[i]->holder = answer->rows[i];
+		jobs += answer->nrows;
+		njobs -= answer->nrows;
+		pfree(answer);
 	}
-	pfree(queue);
-	return error;
+}
+
+/* Computes the state from the record. It can raise a WARNING, so it is called once for each job. */
+static void
+compute_state(Job *job)
+{
+	ZklRecord  *record = &job->store.record;
+
+	zkl_status_settle_added(record);
+	job->now = GetCurrentTimestamp();
+	job->has_calendar = zkl_record_is_scheduled(record) && zkl_stored_calendar(record, job->store.name, WARNING, &job->calendar);
+	job->state = zkl_status_state(job->store.invalid ? NULL : record, job->has_calendar ? &job->calendar : NULL, job->now);
 }
 
 static void
@@ -110,30 +148,28 @@ put_duration(ZklRow *row, int64 length)
 }
 
 static void
-put_job(FunctionCallInfo fcinfo, ZklStore *store)
+put_job(FunctionCallInfo fcinfo, const Job *job)
 {
 	static const char *const columns[] = {
 		"name", "state", "last_tick", "next_tick", "running_tick", "last_caller", "last_started_at", "last_duration",
 		"failures", "last_error", "last_error_at", "schedule", "time_zone", "mode", "max_delay", "timeout", "first_at",
 		"skipped_to", "retry_delay", "max_attempts", NULL
 	};
-	ZklRecord  *record = &store->record;
-	TimestampTz now = GetCurrentTimestamp();
-	ZklCalendar calendar;
-	bool		has_calendar = zkl_record_is_scheduled(record) && zkl_stored_calendar(record, store->name, WARNING, &calendar);
-	ZklJobState state = zkl_status_state(store->invalid ? NULL : record, has_calendar ? &calendar : NULL, now);
+	const ZklStore *store = &job->store;
+	const ZklRecord *record = &store->record;
+	ZklJobState state = job->state;
 	ZklRow		row = {.columns = columns};
 
 	zkl_row_put_lock_name(&row, store->name);
 	zkl_row_put_text(&row, state.name);
 	zkl_row_put_instant(&row, record->last_tick);
-	zkl_row_put_instant(&row, has_calendar ? zkl_status_next_tick(record, &calendar, now) : DT_NOBEGIN);
+	zkl_row_put_instant(&row, job->has_calendar ? zkl_status_next_tick(record, &job->calendar, job->now) : DT_NOBEGIN);
 	zkl_row_put_instant(&row, record->unreported ? record->tick : DT_NOBEGIN);
 	zkl_row_put_text(&row, record->caller);
 	zkl_row_put_instant(&row, record->started_at);
 	put_duration(&row, record->duration);
 	zkl_row_put(&row, Int32GetDatum((int32) Min(record->failures, PG_INT32_MAX)));
-	zkl_row_put_text(&row, state.reason != NULL ? state.reason : state.stalled ? error_with_holder(fcinfo, store) : record->error);
+	zkl_row_put_text(&row, state.reason != NULL ? state.reason : error_with_holder(fcinfo, job));
 	zkl_row_put_instant(&row, state.reason != NULL ? DT_NOBEGIN : record->error_at);
 	zkl_row_put_text(&row, record->schedule);
 	zkl_row_put_text(&row, record->zone);
@@ -150,10 +186,11 @@ put_job(FunctionCallInfo fcinfo, ZklStore *store)
 	zkl_row_finish(fcinfo, &row);
 }
 
-static void
-put_item(FunctionCallInfo fcinfo, const ZklListItem *item)
+/* Returns the job of a listed record, or NULL if there is none. */
+static Job *
+read_item(const ZklListItem *item)
 {
-	ZklStore	store;
+	Job		   *job;
 
 	if (item->denied)
 		ereport(WARNING,
@@ -161,14 +198,50 @@ put_item(FunctionCallInfo fcinfo, const ZklListItem *item)
 				 errmsg("%s denies access to \"%s\", which is not listed", zkl_coordinator_name(),
 						zkl_text_for_message(item->name))));
 	if (!item->exists)
-		return;
-	zkl_store_init(&store, item->name, ZKL_STORE_REQUIRED);
-	store.exists = true;
-	store.invalid = !zkl_record_read(item->data, item->len, &store.record);
-	check_attempt(&store);
-	zkl_status_settle_added(&store.record);
-	if (store.exists)
-		put_job(fcinfo, &store);
+		return NULL;
+	job = palloc0(sizeof(Job));
+	zkl_store_init(&job->store, item->name, ZKL_STORE_REQUIRED);
+	job->store.exists = true;
+	job->store.invalid = !zkl_record_read(item->data, item->len, &job->store.record);
+	return job;
+}
+
+static void
+put_page(FunctionCallInfo fcinfo, const ZklDesk *page)
+{
+	Job		   *jobs[ZKL_LIST_ITEMS];
+	Job		   *need_holder[ZKL_LIST_ITEMS];
+	int			njobs = 0;
+	int			nneeds = 0;
+
+	for (int i = 0; i < page->nitems; i++)
+	{
+		Job		   *job = read_item(&page->items[i]);
+
+		CHECK_FOR_INTERRUPTS();
+		if (job == NULL)
+			continue;
+		jobs[njobs++] = job;
+		if (!job->store.record.unreported)
+			compute_state(job);
+		if (job->store.record.unreported || job->state.stalled)
+			need_holder[nneeds++] = job;
+	}
+	read_holders(need_holder, nneeds);
+	for (int i = 0; i < njobs; i++)
+	{
+		Job		   *job = jobs[i];
+
+		CHECK_FOR_INTERRUPTS();
+		if (job->store.record.unreported)
+		{
+			if (job->holder.token == 0 || job->holder.token != job->store.record.token)
+				check_attempt(&job->store);
+			compute_state(job);
+		}
+		if (job->store.exists)
+			put_job(fcinfo, job);
+	}
 }
 
 /* zk_jobs() returns setof record */
@@ -193,11 +266,7 @@ zkl_jobs_view(PG_FUNCTION_ARGS)
 							 ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
 					 errmsg("%s rejected a request to list its jobs", zkl_coordinator_name()),
 					 errdetail("%s", zkl_text_for_message(page->text))));
-		for (int i = 0; i < page->nitems; i++)
-		{
-			CHECK_FOR_INTERRUPTS();
-			put_item(fcinfo, &page->items[i]);
-		}
+		put_page(fcinfo, page);
 		strlcpy(question.cursor, page->cursor, sizeof(question.cursor));
 		MemoryContextReset(page_context);
 	} while (question.cursor[0] != '\0');
