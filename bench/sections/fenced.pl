@@ -5,10 +5,31 @@
 use strict;
 use warnings;
 
-use BenchFenced qw(fenced_forms start_fenced run_fenced);
+use BenchFenced qw(fenced_forms start_fenced run_fenced start_tenants write_tenants);
 use BenchMeasure;
 use BenchPage;
 use BenchRuns;
+
+sub measure_tenant_rows
+{
+	my $heading = 'Many rows under the guard for each tenant';
+	my $server = start_tenants();
+	foreach my $form (qw(extension file))
+	{
+		stage('fenced', "rows of tenants, $form");
+		my $r = take_turns($runs,
+			fenced => sub { return write_tenants($server, $form, 'orders') },
+			plain => sub { return write_tenants($server, $form, 'unguarded') });
+		foreach my $verb (qw(INSERT UPDATE))
+		{
+			tell_users($heading, "`$verb`, in " . ($form eq 'file' ? 'a managed target' : 'the extension'), number($r->{fenced}{$verb}) . ' µs',
+				'no guard: ' . number($r->{plain}{$verb}) . ' µs', [ ratios($r, qw(fenced plain), $verb) ]);
+		}
+	}
+	$server->stop;
+	explain($heading, 'The time for each row of a statement that writes ' . number(BenchFenced::TENANT_ROWS) . ' rows of ten tenants. The table has no index.');
+	return;
+}
 
 sub section_fenced
 {
@@ -30,6 +51,7 @@ sub section_fenced
 		  . 'Without a guard, it acquires the lock too. A run has ' . number(BenchFenced::TRANSACTIONS_PER_SECOND * $seconds) . ' transactions. '
 		  . 'A server with a worker verifies the token of another server, which takes one round trip to the coordinator. '
 		  . 'An application with a second connection sends the same statements as dblink.');
+	measure_tenant_rows();
 	return;
 }
 

@@ -6,27 +6,44 @@
 -- Keep STABLE. Without it, zklock cannot see that a write has missed the previous holder's rows.
 CREATE FUNCTION tenant_guard() RETURNS trigger LANGUAGE plpgsql
 STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    old_lock text COLLATE "C" := 'tenant/' || OLD.tenant;
+    new_lock text COLLATE "C" := 'tenant/' || NEW.tenant;
+    unused text;    -- an assignment is faster than PERFORM
 BEGIN
     IF TG_OP <> 'INSERT' THEN
-        PERFORM public.zk_fence_require('tenant/' || tenant)
-        FROM old_rows GROUP BY tenant ORDER BY tenant;
+        unused := public.zk_fence_require(old_lock);
     END IF;
-    IF TG_OP <> 'DELETE' THEN
-        PERFORM public.zk_fence_require('tenant/' || tenant)
-        FROM new_rows GROUP BY tenant ORDER BY tenant;
+    IF TG_OP <> 'DELETE' AND (new_lock = old_lock) IS NOT TRUE THEN
+        unused := public.zk_fence_require(new_lock);
     END IF;
     RETURN NULL;
 END $$;
 
 REVOKE ALL ON FUNCTION tenant_guard FROM PUBLIC;
 
-CREATE TRIGGER guard_insert AFTER INSERT ON orders
-    REFERENCING NEW TABLE new_rows EXECUTE FUNCTION tenant_guard();
-CREATE TRIGGER guard_update AFTER UPDATE ON orders
-    REFERENCING OLD TABLE old_rows NEW TABLE new_rows EXECUTE FUNCTION tenant_guard();
-CREATE TRIGGER guard_delete AFTER DELETE ON orders
-    REFERENCING OLD TABLE old_rows EXECUTE FUNCTION tenant_guard();
+-- Keep FOR EACH ROW. A transition table lacks the rows that MERGE moves to another partition.
+CREATE TRIGGER guard AFTER INSERT OR UPDATE OR DELETE ON orders
+    FOR EACH ROW EXECUTE FUNCTION tenant_guard();
 
 -- TRUNCATE names no rows, so it needs a lock of its own. That lock does not exclude the tenants' holders.
 CREATE TRIGGER guard_truncate BEFORE TRUNCATE ON orders
     EXECUTE FUNCTION public.zk_fence_guard('all-tenants');
+
+-- Copy both triggers to the partitions and children that lack them. Repeat this after you add one.
+DO $$
+DECLARE
+    guarded regclass := 'orders';
+    command text;
+BEGIN
+    FOR command IN
+        WITH RECURSIVE tree (member) AS (
+            SELECT guarded::oid UNION SELECT inhrelid FROM tree JOIN pg_inherits ON inhparent = member)
+        SELECT replace(pg_get_triggerdef(t.oid, true), format(' ON %s ', guarded), format(' ON %s ', member::regclass))
+        FROM tree JOIN pg_class c ON c.oid = member, pg_trigger t
+        WHERE tgrelid = guarded AND (tgname = 'guard' OR (tgname = 'guard_truncate' AND relkind <> 'f'))
+            AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = member AND tgname = t.tgname)
+    LOOP
+        EXECUTE command;
+    END LOOP;
+END $$;

@@ -1,7 +1,8 @@
 -- unguarded.sql - list the tables through which a write can pass a guard.
 --
 -- A write that names the table "unguarded" can change rows of the table "guarded" without firing
--- its trigger "tgname" or an equivalent one. A disabled guard is listed with its own table.
+-- its trigger "tgname" or an equivalent one. A disabled guard is listed with its own table. So is one
+-- that reads the transition tables of a partitioned table, which lack the rows that MERGE moves.
 -- A trigger whose function names zk_fence_require counts as a guard too.
 
 WITH RECURSIVE guard AS (
@@ -46,5 +47,6 @@ WHERE (m.relkind <> 'p' OR NOT EXISTS (SELECT FROM pg_inherits WHERE inhparent =
 				EXCEPT
 				SELECT attname FROM pg_attribute WHERE attrelid = o.tgrelid AND attnum = ANY (o.tgattr)))))
 UNION
-SELECT tgrelid::regclass, tgrelid::regclass, tgname FROM guard WHERE tgenabled = 'D'
+SELECT tgrelid::regclass, tgrelid::regclass, tgname FROM guard JOIN pg_class c ON c.oid = tgrelid
+WHERE tgenabled = 'D' OR (relkind = 'p' AND tgtype & 16 <> 0 AND coalesce(tgoldtable, tgnewtable) IS NOT NULL)
 ORDER BY 1, 2, 3;

@@ -114,7 +114,7 @@ foreach my $case ([qw(STABLE 40001)], [qw(VOLATILE ok)])
 	is(outcome($session->wait), $case->[1], "an old snapshot under a $case->[0] function");
 }
 is(attempt($session, q{SELECT zk_xact_lock_acquire('r'); SELECT zk_fence_check('r', NULL)}), 'ZK004', 'a null token is refused for the holder too');
-like(sql($node, 'CREATE TABLE child () INHERITS (orders);' . slurp_file('doc/examples/unguarded.sql')), qr/^child\|orders\|guard_update$/m,
+like(sql($node, 'CREATE TABLE child () INHERITS (orders);' . slurp_file('doc/examples/unguarded.sql')), qr/^child\|orders\|guard$/m,
 	'a child without the triggers is listed as unguarded');
 
 $_->quit foreach $session, $other;
