@@ -485,11 +485,11 @@ refuse_future(const char *resource, int64 token)
 }
 
 /*
- * Let this transaction pass for (resource, token), or raise an error. "call": the token
- * is presented by zk_fence_check, not by a write.
+ * Let this transaction pass for (resource, token), or raise an error. "how": see
+ * ZKL_PASS_CALL.
  */
 static void
-pass(Oid function, const char *resource, int64 token, bool call)
+pass(Oid function, const char *resource, int64 token, int how)
 {
 	Pass	   *known = find_pass(resource);
 	bool		first = known == NULL || known->passed == 0;
@@ -500,7 +500,7 @@ pass(Oid function, const char *resource, int64 token, bool call)
 
 	if (known != NULL && token > 0 && known->passed == token)
 	{
-		zkl_refuse_old_snapshot(function, resource, token, known->lower, known->replaced, call);
+		zkl_refuse_old_snapshot(function, resource, token, known->lower, known->replaced, how);
 		return;
 	}
 
@@ -516,7 +516,7 @@ pass(Oid function, const char *resource, int64 token, bool call)
 	lowest = Min(lowest_before, token);
 	find_last_pass(resource)->lowest = lowest;
 
-	mark = zkl_mark_advance(function, resource, token, lowest, known->before, first ? NULL : &known->written, call);
+	mark = zkl_mark_advance(function, resource, token, lowest, known->before, first ? NULL : &known->written, how);
 	if (token < mark.token || mark.is_outdated)
 	{
 		find_last_pass(resource)->lowest = lowest_before;
@@ -735,7 +735,7 @@ pass_without_column(Oid function, TriggerData *call, GuardCall *guard)
 				 errdetail("Table \"%s\" is guarded, but this backend does not hold the lock, and no token was presented in this transaction.",
 						   RelationGetRelationName(call->tg_relation)),
 				 errhint_guard(PRESENT_HINT)));
-	pass(function, guard->resource, token, false);
+	pass(function, guard->resource, token, 0);
 }
 
 /* zk_fence_guard(resource [, column [, 'checked']]) returns trigger */
@@ -768,7 +768,7 @@ zkl_fence_guard(PG_FUNCTION_ARGS)
 				require_own_token(call, guard, token);
 			else if (guard->checked)
 				require_presentation(call, guard, token);
-			pass(fcinfo->flinfo->fn_oid, guard->resource, token, false);
+			pass(fcinfo->flinfo->fn_oid, guard->resource, token, 0);
 			guard->token = token;
 			guard->own = kept;
 			guard->epoch = fence.epoch;
@@ -835,7 +835,7 @@ zkl_fence_present(Oid function, const char *resource, int64 token)
 				 errdetail("This backend holds the lock in mode \"%s\", in which others may hold it at the same time.",
 						   zkl_mode_name(hold->mode))));
 
-	pass(function, resource, token, true);
+	pass(function, resource, token, ZKL_PASS_CALL);
 	known = pass_at_this_level(resource);
 	fence.must_flush = true;
 	if (known->presented != token)
@@ -874,7 +874,7 @@ zkl_fence_require(PG_FUNCTION_ARGS)
 	PreventCommandIfReadOnly("zk_fence_require()");
 
 	/* In a trigger, the call checks the snapshot of a write. */
-	pass(fcinfo->flinfo->fn_oid, resource, token, trigger_depth() == 0);
+	pass(fcinfo->flinfo->fn_oid, resource, token, ZKL_PASS_COMPUTED | (trigger_depth() == 0 ? ZKL_PASS_CALL : 0));
 	PG_RETURN_VOID();
 }
 

@@ -587,7 +587,7 @@ lock_resource(const char *resource)
  */
 ZklMark
 zkl_mark_advance(Oid function, const char *resource, int64 token, int64 lowest, TransactionId before,
-				 const ItemPointerData * written, bool call)
+				 const ItemPointerData * written, int how)
 {
 	ZklMark		mark;
 	Table		table;
@@ -629,7 +629,7 @@ zkl_mark_advance(Oid function, const char *resource, int64 token, int64 lowest, 
 
 		/* before we leave our own trace: what fails must fail again */
 		zkl_refuse_old_snapshot(function, resource, token, mark.lower,
-								lowest > mark.token ? mark.fingerprint : 0, call);
+								lowest > mark.token ? mark.fingerprint : 0, how);
 		if (!lock_row(&table))
 			continue;
 		if (token > mark.token)

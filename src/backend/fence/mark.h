@@ -38,10 +38,10 @@ typedef struct ZklMark
  * was called, whose extension's table it is; "lowest": the lowest token that a retry of this
  * transaction would need, including "token"; "before": the transaction that had passed
  * last when we did first; "written": from this transaction's last pass, or NULL if this
- * is its first; "call": see zkl_refuse_old_snapshot().
+ * is its first; "how": see zkl_refuse_old_snapshot().
  */
 extern ZklMark zkl_mark_advance(Oid function, const char *resource, int64 token, int64 lowest,
-								TransactionId before, const ItemPointerData * written, bool call);
+								TransactionId before, const ItemPointerData * written, int how);
 
 /* Set the mark, whatever it is. All that was presented before counts as lower. */
 extern void zkl_mark_reset(Oid function, const char *resource, int64 token);

@@ -36,6 +36,7 @@
 #include "replication/logicalworker.h"
 #include "storage/procarray.h"
 #include "tcop/pquery.h"
+#include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/relcache.h"
 #include "utils/snapmgr.h"
@@ -157,9 +158,14 @@ zkl_is_after_transaction_snapshot(TransactionId xid)
 	return IsolationUsesXactSnapshot() && is_too_old(GetTransactionSnapshot(), xid);
 }
 
-/* Is there a guard on the table for this resource? One of the extension that "function" is of. */
+/*
+ * Is there a guard on the table for this resource? One of the extension that "function" is of.
+ *
+ * The catalog does not show which names a trigger function computes, or what it calls. It must be STABLE
+ * to be a guard, which few others are. So any such trigger counts if the resource has a computed guard.
+ */
 static bool
-is_guarded(Oid table, const char *resource, Oid function)
+is_guarded(Oid table, const char *resource, Oid function, int how)
 {
 	Relation	relation = RelationIdGetRelation(table);
 	TriggerDesc *triggers;
@@ -177,6 +183,7 @@ is_guarded(Oid table, const char *resource, Oid function)
 		guarded = trigger->tgnargs > 0 && strcmp(trigger->tgargs[0], resource) == 0 &&
 			getExtensionOfObject(ProcedureRelationId, trigger->tgfoid) ==
 			getExtensionOfObject(ProcedureRelationId, function);
+		guarded |= (how & ZKL_PASS_COMPUTED) != 0 && func_volatile(trigger->tgfoid) != PROVOLATILE_VOLATILE;
 	}
 	FreeTriggerDesc(triggers);
 	return guarded;
@@ -188,7 +195,7 @@ is_guarded(Oid table, const char *resource, Oid function)
  * proposed row.
  */
 static bool
-has_read_too_early(const QueryDesc *query, TransactionId lower, const char *resource, Oid function)
+has_read_too_early(const QueryDesc *query, TransactionId lower, const char *resource, Oid function, int how)
 {
 	const PlannedStmt *stmt = query->plannedstmt;
 	int			at = -1;
@@ -202,7 +209,7 @@ has_read_too_early(const QueryDesc *query, TransactionId lower, const char *reso
 		const RangeTblEntry *rte = lfirst_node(RangeTblEntry, cell);
 
 		if (rte->rtekind == RTE_RELATION && rte->relkind != RELKIND_COMPOSITE_TYPE &&
-			foreach_current_index(cell) + 1 != inserted && is_guarded(rte->relid, resource, function))
+			foreach_current_index(cell) + 1 != inserted && is_guarded(rte->relid, resource, function, how))
 			return true;
 	}
 	return false;
@@ -214,24 +221,21 @@ has_read_too_early(const QueryDesc *query, TransactionId lower, const char *reso
  * preloaded only a SELECT of the client's is known.
  */
 static bool
-is_read_around(TransactionId lower, const char *resource, Oid function)
+is_read_around(TransactionId lower, const char *resource, Oid function, int how)
 {
 	if (zkl_shared == NULL)
 		return ActivePortal != NULL && ActivePortal->queryDesc != NULL &&
-			has_read_too_early(ActivePortal->queryDesc, lower, resource, function);
+			has_read_too_early(ActivePortal->queryDesc, lower, resource, function, how);
 	for (const ZklRunning *run = zkl_guard_running(); run != NULL; run = run->around)
-		if (has_read_too_early(run->query, lower, resource, function))
+		if (has_read_too_early(run->query, lower, resource, function, how))
 			return true;
 	return false;
 }
 
-/*
- * Refuse a snapshot that is older than the end of "lower". "call": not a write, but
- * zk_fence_check.
- */
+/* Refuse a snapshot that is older than the end of "lower". */
 void
 zkl_refuse_old_snapshot(Oid function, const char *resource, int64 token, TransactionId lower,
-						uint64 replaced, bool call)
+						uint64 replaced, int how)
 {
 	Snapshot	snapshot;
 
@@ -244,10 +248,10 @@ zkl_refuse_old_snapshot(Oid function, const char *resource, int64 token, Transac
 		return;
 	if (is_too_old(snapshot, lower))
 	{
-		if (call && !IsolationUsesXactSnapshot() && statement_is_alone(function))
+		if ((how & ZKL_PASS_CALL) != 0 && !IsolationUsesXactSnapshot() && statement_is_alone(function))
 			return;
 	}
-	else if (IsolationUsesXactSnapshot() || !is_read_around(lower, resource, function))
+	else if (IsolationUsesXactSnapshot() || !is_read_around(lower, resource, function, how))
 		return;
 	/* what a subscription brings was computed elsewhere */
 	if (IsLogicalWorker())

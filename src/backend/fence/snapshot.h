@@ -10,6 +10,10 @@
 #ifndef ZKL_SNAPSHOT_H
 #define ZKL_SNAPSHOT_H
 
+/* How a token reaches the fence. A guard with a constant resource has neither flag. */
+#define ZKL_PASS_CALL		0x01	/* by a call, and not by a write */
+#define ZKL_PASS_COMPUTED	0x02	/* through zk_fence_require */
+
 /* Is "xid" this transaction or a part of it, also one that was rolled back? */
 extern bool zkl_is_own_transaction(TransactionId xid);
 
@@ -28,10 +32,10 @@ extern bool zkl_is_after_transaction_snapshot(TransactionId xid);
 
 /*
  * Refuse a snapshot that is older than the end of "lower", with 40001. "function": the one
- * that was called; "call": it is not a write, but zk_fence_check. A refusal makes the mark with the
+ * that was called; "how": the flags above. A refusal makes the mark with the
  * fingerprint "replaced" outdated, unless that is 0; see outdated.c.
  */
 extern void zkl_refuse_old_snapshot(Oid function, const char *resource, int64 token,
-									TransactionId lower, uint64 replaced, bool call);
+									TransactionId lower, uint64 replaced, int how);
 
 #endif							/* ZKL_SNAPSHOT_H */
