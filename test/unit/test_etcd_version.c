@@ -34,7 +34,10 @@ main(void)
 		{"3.5.23", "compacted revision"},
 		{"3.6.0", "snapshot during defragmentation"},
 		{"3.6.14", "compacted revision"},
-		{"3.7.0", NULL},
+		{"3.7.0", "crash at its start"},
+		{"3.7.3", "crash at its start"},
+		{"3.7.4", NULL},
+		{"3.8.0", NULL},
 		{"4.5.0", NULL},
 		{"", NULL},
 		{"not provided", NULL},
@@ -66,6 +69,13 @@ main(void)
 		{"healthy leases", "3.4.30", "3.4.31"},
 		{"healthy leases", "3.5.12", "3.5.13"},
 		{"gets no more fixes.", "3.4.0", "3.5.0"},
+		{"3.5.28 or later", "3.5.27", "3.5.28"},
+		{"3.6.9 or later", "3.6.8", "3.6.9"},
+		{"3.7.4 or later, with which zklock was not tested", "3.7.3", "3.6.14"},
+		{"two holders", "3.5.27", "3.5.28"},
+		{"two holders", "3.6.8", "3.6.9"},
+		{"For production", "3.4.45", "3.5.30"},
+		{"For production", "3.6.0", "3.6.14"},
 	};
 	static const char *const linear[] = {"3.3.27", "3.4.23", "3.4.43", "3.5.29", "3.6.10"};
 	static const char *const quadratic[] = {"", "3.7.0", "3.4.44", "3.5.30", "3.6.11"};

@@ -14,9 +14,9 @@
 
 #include "etcd/connection/version.h"
 
-/* The minor versions 3.4 to 3.6 have known faults. */
+/* The minor versions 3.4 to 3.7 have known faults. */
 #define FIRST_MINOR		4
-#define MINORS			3
+#define MINORS			4
 
 /* No patch of that minor version has a fix. */
 #define NEVER			INT_MAX
@@ -45,9 +45,22 @@ static const Fault faults[] = {
 	{{{0, 42}, {0, 28}, {0, 9}}, "A linearizable read can return stale data after a member has paused or the leader has changed."},
 	{{{0, 0}, {0, 7}, {0, 0}}, "A member can crash if a client disconnects during a read."},
 	{{{0, 31}, {0, 13}, {0, 0}}, "A paused leader can revoke healthy leases when it resumes."},
+	{{{0, 0}, {0, 0}, {0, 0}, {0, 4}}, "A member can crash at its start in a young cluster that began on 3.5."},
 };
 
-#define ADVICE	"Diverged members can give a lock two holders until zklock finds them. For production, use 3.6.9 or later, or in the 3.5 series 3.5.28 or later."
+#define DIVERGENCE	"Diverged members can give a lock two holders until zklock finds them. "
+
+/* The advice is for the patches below the recommended one. */
+static const struct
+{
+	int			recommended;
+	const char *advice;
+}			series[MINORS] = {
+	{NEVER, DIVERGENCE "Version 3.4 gets no more fixes. For production, use 3.5.28 or later, or in the 3.6 series 3.6.9 or later."},
+	{28, DIVERGENCE "For production, use 3.5.28 or later, or in the 3.6 series 3.6.9 or later."},
+	{9, DIVERGENCE "For production, use 3.6.9 or later."},
+	{4, "For production, use 3.7.4 or later, with which zklock was not tested."},
+};
 
 const char *
 zkl_etcd_version_hint(const char *version)
@@ -67,7 +80,10 @@ zkl_etcd_version_hint(const char *version)
 	for (size_t i = 0; i < sizeof(faults) / sizeof(faults[0]); i++)
 		if (patch >= faults[i].patches[minor - FIRST_MINOR].first && patch < faults[i].patches[minor - FIRST_MINOR].fixed)
 			snprintf(hint + strlen(hint), sizeof(hint) - strlen(hint), "%s ", faults[i].text);
-	snprintf(hint + strlen(hint), sizeof(hint) - strlen(hint), "%s%s", ADVICE, minor == 4 ? " Version 3.4 gets no more fixes." : "");
+	if (hint[0] == '\0')
+		return NULL;
+	snprintf(hint + strlen(hint), sizeof(hint) - strlen(hint), "%s",
+			 patch < series[minor - FIRST_MINOR].recommended ? series[minor - FIRST_MINOR].advice : "zklock sends no such transaction.");
 	return hint;
 }
 
