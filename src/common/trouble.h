@@ -45,6 +45,7 @@ typedef enum ZklTrouble
 	ZKL_TROUBLE_SESSION_ENDED,	/* why the previous session ended */
 
 	/* Warnings */
+	ZKL_TROUBLE_KEEP_FAILING,	/* heartbeats keep failing, for no known cause */
 	ZKL_TROUBLE_PROVISIONAL,	/* no majority has confirmed the etcd cluster */
 	ZKL_TROUBLE_WATCHES,		/* watches on etcd fail */
 	ZKL_TROUBLE_QUOTA,			/* etcd's database is nearly full */
@@ -52,6 +53,7 @@ typedef enum ZklTrouble
 	ZKL_TROUBLE_TLS_WARNING,	/* earlier TLS files are in use, or the client
 								 * certificate has expired */
 	ZKL_TROUBLE_LOST_WRITES,	/* ZooKeeper has lost acknowledged writes */
+	ZKL_TROUBLE_KEEPER,			/* the server is ClickHouse Keeper */
 
 	ZKL_TROUBLES				/* their number */
 } ZklTrouble;

@@ -215,6 +215,7 @@ extern bool zkl_coordinator_clock(TimestampTz *now);
 
 /* trouble.c */
 extern char *zkl_trouble_text(void);
+extern bool zkl_trouble_has_any(uint32 causes);
 extern void zkl_trouble_write(ZklTrouble cause, const char *text);
 extern void zkl_trouble_clear(uint32 causes);
 

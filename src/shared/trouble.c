@@ -17,7 +17,8 @@
 static const uint32 symptom_of[ZKL_TROUBLES] = {
 	[ZKL_TROUBLE_CONNECTION] = ZKL_TROUBLE_BIT(ZKL_TROUBLE_WRONG_SERVER) | ZKL_TROUBLE_BIT(ZKL_TROUBLE_TLS_FILES),
 	[ZKL_TROUBLE_HEARTBEATS] = ZKL_TROUBLES_OF_REFUSAL | ZKL_TROUBLE_BIT(ZKL_TROUBLE_FULL) |
-	ZKL_TROUBLE_BIT(ZKL_TROUBLE_CLUSTERS) | ZKL_TROUBLE_BIT(ZKL_TROUBLE_CONNECTION)
+	ZKL_TROUBLE_BIT(ZKL_TROUBLE_CLUSTERS) | ZKL_TROUBLE_BIT(ZKL_TROUBLE_CONNECTION),
+	[ZKL_TROUBLE_KEEP_FAILING] = (ZKL_TROUBLE_BIT(ZKL_TROUBLE_KEEP_FAILING) - 1) & ~ZKL_TROUBLE_BIT(ZKL_TROUBLE_DIVERGED)
 };
 
 /* Set the entry of a cause; "" clears it. */
@@ -35,6 +36,18 @@ zkl_trouble_clear(uint32 causes)
 	for (int cause = 0; cause < ZKL_TROUBLES; cause++)
 		if ((causes & ZKL_TROUBLE_BIT(cause)) != 0)
 			zkl_text_write(&zkl_shared->trouble[cause], "");
+}
+
+/* Has any of these causes an entry? */
+bool
+zkl_trouble_has_any(uint32 causes)
+{
+	char		entry[ZKL_TROUBLE_SIZE];
+
+	for (int cause = 0; cause < ZKL_TROUBLES; cause++)
+		if ((causes & ZKL_TROUBLE_BIT(cause)) != 0 && zkl_text_read(&zkl_shared->trouble[cause], entry))
+			return true;
+	return false;
 }
 
 /* Returns all entries, separated by semicolons and palloc'd, or NULL if there is none. */

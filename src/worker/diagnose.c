@@ -5,7 +5,8 @@
  *
  * Until the worker has connected with the current zklock.hosts, it probes those addresses from
  * time to time (common/probe.h). A finding hides the failed connection, which is only a symptom.
- * The coordinator's entries for zk_session.trouble also pass through here.
+ * The coordinator's entries for zk_session.trouble also pass through here, and so does the one for
+ * heartbeats that keep failing.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -20,6 +21,7 @@
 #include "common/settings.h"
 #include "shared/shmem.h"
 #include "worker/diagnose.h"
+#include "worker/heartbeat_watch.h"
 
 /* The first probe starts when the coordinator reports a trouble, or after this much silence. */
 #define FIRST_PROBE_AFTER	ZKL_MS(2000)
@@ -42,6 +44,13 @@ static ZklTime expires_at[ZKL_TROUBLES];
 
 /* When the credentials file is checked again; 0 = it was usable. */
 static ZklTime next_credentials_check;
+
+/* Causes that fail heartbeats on a working connection, and that have an entry until they are corrected. */
+#define KNOWN_CAUSES \
+	(ZKL_TROUBLES_OF_REFUSAL | ZKL_TROUBLE_BIT(ZKL_TROUBLE_FULL) | ZKL_TROUBLE_BIT(ZKL_TROUBLE_CLUSTERS) | \
+	 ZKL_TROUBLE_BIT(ZKL_TROUBLE_NOT_JOINED))
+
+static ZklHeartbeatWatch heartbeat_watch;
 
 static bool
 credentials_have_blank(void)
@@ -94,6 +103,7 @@ zkl_diagnose_settings(ZklTime now)
 	hosts = MemoryContextStrdup(TopMemoryContext, zkl_hosts);
 	has_connected = has_probed = probing = false;
 	next_probe = now + FIRST_PROBE_AFTER;
+	memset(&heartbeat_watch, 0, sizeof(heartbeat_watch));
 	drop_finding();
 	zkl_trouble_clear(ZKL_TROUBLES_OF_OUTAGE);
 }
@@ -180,11 +190,53 @@ expire_entries(ZklTime now, ZklTime until)
 	return until;
 }
 
+/*
+ * Maintains the entry for heartbeats that keep failing. It also stands in for a missing cause while the
+ * lease has lapsed, or while a connected worker gets no first lease. Each heartbeat wakes the worker, so
+ * this needs no timer.
+ */
+static void
+watch_heartbeats(bool connected, ZklTime now)
+{
+	static bool was_failing = false;
+	static bool was_shown = false;
+	uint64		word = pg_atomic_read_u64(&zkl_shared->lease);
+	ZklTime		timeout = (ZklTime) pg_atomic_read_u64(&zkl_shared->health.timeout);
+	ZklHeartbeatSample sample = {
+		.now = now,
+		.timeout = timeout != 0 ? timeout : ZKL_MS(zkl_session_timeout_to_ask()),
+		.acknowledged = pg_atomic_read_u64(&zkl_shared->health.heartbeats),
+		.failed = pg_atomic_read_u64(&zkl_shared->health.heartbeat_failures),
+		.epoch = zkl_word_epoch(word),
+		.has_lease = now < zkl_word_deadline(word),
+		.connected = connected,
+		.explained = heartbeat_watch.overdue > 0 && zkl_trouble_has_any(KNOWN_CAUSES)
+	};
+	bool		is_failing = zkl_heartbeats_keep_failing(&heartbeat_watch, &sample);
+	bool		is_shown = is_failing ||
+		(!sample.has_lease && (zkl_word_deadline(word) != 0 || heartbeat_watch.overdue >= sample.timeout / 2));
+	char		text[ZKL_TROUBLE_SIZE];
+
+	if (is_failing && !was_failing)
+		ereport(LOG,
+				(errmsg("zklock: heartbeats to %s keep failing", zkl_coordinator_name()),
+				 errdetail("Transactions that hold a lock are aborted whenever the lease lapses."),
+				 errhint("Check %s, the network, and any proxy between them and this server.", zkl_coordinator_name())));
+	was_failing = is_failing;
+	if (is_shown == was_shown)
+		return;
+	was_shown = is_shown;
+	snprintf(text, sizeof(text), "heartbeats keep failing or come too late, which aborts lock holders: check %s, the network and any proxy",
+			 zkl_coordinator_name());
+	zkl_trouble_write(ZKL_TROUBLE_KEEP_FAILING, is_shown ? text : "");
+}
+
 ZklTime
 zkl_diagnose_advance(bool connected, ZklTime now)
 {
 	ZklTime		until = expire_entries(now, advance_probe(connected, now));
 
+	watch_heartbeats(connected, now);
 	if (next_credentials_check != 0 && now >= next_credentials_check)
 		check_credentials(now, false);
 	return next_credentials_check != 0 ? Min(until, next_credentials_check) : until;

@@ -8,6 +8,7 @@
  *	deadline.c		the lease as backends see it, and the session's beginning and end
  *	desks.c			what backends ask
  *	board.c			what this server tells the others of its waits
+ *	diagnose.c		the causes in zk_session.trouble, with the rule of heartbeat_watch.c
  *	library.c		the library that the coordinator is in
  *
  * All of it runs in the worker. Of shared memory the coordinator writes what coordinator.h

@@ -3,9 +3,10 @@
 #	ZkRoutine::set_up($timeout);
 #	my $result = ZkRoutine::run($_) foreach @ZkRoutine::SCENARIOS;
 #
-# No operation may cost a transaction, a command, a waiter or a tick. The manual announces one cost: a
-# try or a call of a job fails with ZK003 while the coordinator does not answer (reference.md). Each
-# operation declares that time as an outage, and names the page that announces it.
+# No operation may cost a transaction, a command, a waiter or a tick, or count as heartbeats that keep failing.
+# The manual announces one cost: a try or a call of a job fails with ZK003 while the coordinator does not
+# answer (reference.md). Each operation declares that time as an outage, and names the page that
+# announces it.
 #
 # Copyright (c) 2026, zklock developers
 
@@ -112,6 +113,7 @@ sub run
 	my @prepared = $scenario->{prepare} ? $scenario->{prepare}->() : ();
 	await_heartbeat($_) foreach @servers;
 	my ($failed, $writes) = $zk->usage;
+	my %log_start = map { ($_->name => -s $_->logfile) } @servers;
 	$workload = ZkWorkload->start(servers => \@servers, ledger => $ledger, idle => $scenario->{idle});
 	sleep 1;
 	$scenario->{run}->(@prepared);
@@ -122,6 +124,8 @@ sub run
 	$result->{failed} -= $failed;
 	$result->{writes} -= $writes;
 	push @{ $result->{faults} }, "failed: $result->{failed} requests at a healthy coordinator" if $scenario->{healthy} && $result->{failed};
+	push @{ $result->{faults} }, 'trouble: server ' . $_->name . ' reports that heartbeats keep failing'
+	  foreach grep { log_since($_, $log_start{ $_->name }) =~ /heartbeats to \w+ keep failing/ } @servers;
 	repair();
 	return $result;
 }

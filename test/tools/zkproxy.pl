@@ -27,6 +27,9 @@
 #							(of etcd: all that has such an event in it)
 #	NAME only_handshakes	throw away all that a server answers but handshakes
 #	NAME ignore_commands	throw away the command srvr, which then gets no answer
+#	NAME keeper				answer srvr as ClickHouse Keeper does, until pass
+#	NAME repeat				the present lose_*, swallow_* or fail_reply strikes every time, until the next
+#							command that sets a mode
 #	NAME lose_reply [OP]	let the next request (of type OP) reach the server,
 #							wait until the server has answered it, throw that answer
 #							away and reset: done, and the client cannot know
@@ -502,6 +505,13 @@ sub client_bytes
 		$route->{fired}++;
 		return '';
 	}
+	if ($route->{keeper} && $bytes eq 'srvr')
+	{
+		$conn->{out}[0] = "ClickHouse Keeper version: v25.8.1.1-lts\nMode: standalone\n";
+		$conn->{eof}[1] = 1;
+		flush_out($conn, 0);
+		return '';
+	}
 
 	my $forward = '';
 	foreach my $frame (split_frames($conn, 0, $bytes))
@@ -511,7 +521,7 @@ sub client_bytes
 			&& counts($conn, $frame, $route->{op}))
 		{
 			my $mode = $route->{mode};
-			$route->{mode} = 'pass';
+			$route->{mode} = 'pass' unless $route->{repeats};
 			if ($mode eq 'lose_request')
 			{
 				$route->{fired}++;
@@ -590,7 +600,7 @@ sub etcd_client_bytes
 		if ($route->{mode} eq 'fail_reply' && ($frame->{asks} // '') eq $route->{op})
 		{
 			$conn->{wire}->fail_reply($frame->{stream}, $route->{error});
-			$route->{mode} = 'pass';
+			$route->{mode} = 'pass' unless $route->{repeats};
 		}
 		if ($route->{mode} =~ /^(?:freeze|hold)_at$/ && ($frame->{asks} // '') eq $route->{op})
 		{
@@ -605,7 +615,7 @@ sub etcd_client_bytes
 			&& $frame->{asks} =~ ($route->{op} ? qr/^\Q$route->{op}\E$/ : qr/^(?:create|delete|move|read|heartbeat|grant)$/))
 		{
 			my $mode = $route->{mode};
-			$route->{mode} = 'pass';
+			$route->{mode} = 'pass' unless $route->{repeats};
 			if ($mode eq 'swallow_request')
 			{
 				$conn->{swallowed} = $frame->{stream};
@@ -768,6 +778,10 @@ sub command
 		return 'error there are none on this route' if $route->{h2};
 		$route->{forget} = 1;
 	}
+	elsif ($verb eq 'keeper' || $verb eq 'repeat')
+	{
+		$route->{ $verb eq 'keeper' ? 'keeper' : 'repeats' } = 1;
+	}
 	elsif ($verb eq 'cut')
 	{
 		reset_connection($_) foreach @mine;
@@ -781,7 +795,7 @@ sub command
 	{
 		return 'error only etcd has that' unless $route->{h2};
 		return 'error which request, and which error?' if $verb eq 'fail_reply' && !$etcd_errors{ $error // '' };
-		@$route{qw(mode op error)} = ($verb, $op, $etcd_errors{ $error // '' });
+		@$route{qw(mode op error repeats)} = ($verb, $op, $etcd_errors{ $error // '' }, 0);
 	}
 	elsif ($verb eq 'hang_up')
 	{
@@ -803,6 +817,8 @@ sub command
 		reset_connection($_) foreach grep { !$_->{socket}[0] } @mine;
 		$route->{mode} = $verb;
 		$route->{op} = $op;
+		$route->{repeats} = 0;
+		$route->{keeper} = 0 if $verb eq 'pass';
 		foreach my $conn (grep { $verb eq 'pass' && defined $_->{held} } @mine)
 		{
 			$conn->{out}[1] .= delete $conn->{held};

@@ -51,6 +51,7 @@ $(BUILD)/test_%: test_%.c $(LINKED) $(HEADERS) Makefile | $(BUILD)
 	$(CC) $(UNIT_CFLAGS) -o $@ $(filter-out $(REPLACED),$(filter %.c %.o,$^))
 
 $(BUILD)/test_queue: sim_queue.c
+$(BUILD)/test_heartbeat_watch: $(SRC)/worker/heartbeat_watch.c
 $(BUILD)/test_near_miss: $(SRC)/common/near_miss.c
 
 # The pure files of scheduled jobs.
