@@ -248,7 +248,11 @@ typedef struct VersionQuery
 	unsigned int nadded;
 	uint32_t	connection;		/* the latest one whose node was considered */
 
+	bool		found_keeper;	/* the latest known server is ClickHouse
+								 * Keeper */
+
 	NodeVersion *node;			/* that is being queried, or NULL */
+	char		server[ZKL_SERVER_SIZE];	/* its address */
 	ZklEndpoint end;
 	ZklTime		until;
 	size_t		sent;

@@ -7,6 +7,10 @@
  * own. The worker sends it once a new connection has acknowledged a heartbeat, with TLS if the
  * session uses that. Nothing here blocks: ensemble.c polls while a query runs.
  *
+ * ClickHouse Keeper speaks the same protocol, and only this reply tells it from ZooKeeper. It may end the
+ * connection at a request that it lacks. So a worker that has never had a heartbeat acknowledged also
+ * queries a node whose connection has ended.
+ *
  * Copyright (c) 2026, zklock developers
  *
  *-------------------------------------------------------------------------
@@ -21,6 +25,7 @@
 #include "zookeeper/internal.h"
 
 #define COMMAND			"srvr"
+#define KEEPER_REPLY	"ClickHouse Keeper version:"
 #define QUERY_TIMEOUT	ZKL_MS(5000)
 
 /* A node that gave no version is not queried again for this long. */
@@ -63,6 +68,21 @@ zk_version_of_server(Zk *zk)
 	return zk->link == LINK_CONNECTED ? record_of_server(zk)->version : "";
 }
 
+static void
+report_keeper(Zk *zk)
+{
+	VersionQuery *query = &zk->version_query;
+	char		text[ZKL_TROUBLE_SIZE];
+
+	snprintf(text, sizeof(text), "%s is ClickHouse Keeper, on which a lock can have two holders: use ZooKeeper or etcd", query->server);
+	zk_trouble(zk, ZKL_TROUBLE_KEEPER, text);
+	snprintf(text, sizeof(text), "zklock: %s is ClickHouse Keeper, which is not supported", query->server);
+	if (!query->found_keeper)
+		zk->target.host->log(ZKL_LOG_WARNING, text, "It expires sessions by the wall clock, so a lock can have two holders.",
+							 "Set zklock.hosts to ZooKeeper or etcd.");
+	query->found_keeper = true;
+}
+
 /* Close the connection, and record its reply. Each version is logged once. */
 static void
 end_query(Zk *zk, ZklTime now)
@@ -80,6 +100,12 @@ end_query(Zk *zk, ZklTime now)
 	if (query->end.fd >= 0)
 		close(query->end.fd);
 	query->node = NULL;
+	if (strncmp(query->reply, KEEPER_REPLY, strlen(KEEPER_REPLY)) == 0)
+	{
+		node->version[0] = '\0';
+		report_keeper(zk);
+		return;
+	}
 
 	/*
 	 * A node that has closed the session's connection too is down, and not
@@ -91,6 +117,11 @@ end_query(Zk *zk, ZklTime now)
 		snprintf(version, sizeof(version), "%d.%d.%d", major, minor, patch);
 	else
 		node->silent_until = now + SILENT_PERIOD;
+	if (query->found_keeper && version[0] != '\0')
+	{
+		query->found_keeper = false;
+		zk_trouble(zk, ZKL_TROUBLE_KEEPER, "");
+	}
 	for (int i = 0; i < KNOWN_NODES; i++)
 		is_new &= strcmp(query->nodes[i].version, version) != 0;
 	memcpy(node->version, version, sizeof(version));
@@ -145,6 +176,8 @@ void
 zk_version_advance(Zk *zk, ZklTime now)
 {
 	VersionQuery *query = &zk->version_query;
+	bool		is_working = zk_is_ready(zk) && zk->handshakes == 0;
+	bool		never_worked = zk->link != LINK_CONNECTED && zk->heartbeats == 0;
 
 	if (query->node != NULL)
 	{
@@ -152,12 +185,13 @@ zk_version_advance(Zk *zk, ZklTime now)
 			end_query(zk, now);
 		return;
 	}
-	if (!zk_is_ready(zk) || zk->handshakes != 0 || query->connection == zk->connection || zk->server[0] == '\0')
+	if ((!is_working && !never_worked) || query->connection == zk->connection || zk->server[0] == '\0')
 		return;
 	query->connection = zk->connection;
 	if (now < record_of_server(zk)->silent_until)
 		return;
 	query->node = record_of_server(zk);
+	memcpy(query->server, zk->server, sizeof(query->server));
 	query->until = now + QUERY_TIMEOUT;
 	query->end.fd = -1;
 	query->end.tls = NULL;
