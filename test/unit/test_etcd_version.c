@@ -98,8 +98,9 @@ main(void)
 		CHECK(!zkl_etcd_version_checks_lease_keys(linear[i]), "%s moves keys in linear time", linear[i]);
 		CHECK(zkl_etcd_version_checks_lease_keys(quadratic[i]), "\"%s\" counts as quadratic", quadratic[i]);
 	}
-	CHECK_INT(zkl_etcd_keys_warning_level(4), 1000, "the warning level at the shortest timeout");
-	CHECK_INT(zkl_etcd_keys_warning_level(10), 1600, "at the default timeout");
-	CHECK_INT(zkl_etcd_keys_warning_level(300), 8700, "at the longest timeout");
+	CHECK_INT(zkl_etcd_keys_warning_level(4), 300, "the warning level at the shortest timeout");
+	CHECK_INT(zkl_etcd_keys_warning_level(10), 600, "at the default timeout");
+	CHECK_INT(zkl_etcd_keys_warning_level(30), 1100, "at the longest timeout that was measured");
+	CHECK_INT(zkl_etcd_keys_warning_level(300), 3600, "at the longest timeout");
 	return check_done();
 }

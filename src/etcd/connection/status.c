@@ -79,7 +79,7 @@ check_keys(Connection *conn, ZklTime now)
 	conn->status.keys_logged = true;
 	snprintf(detail, sizeof(detail),
 			 "For a user other than root, recent versions of etcd need quadratic time to move keys to a new lease. With this session timeout, more than about %d keys can cost all locks.",
-			 level * 3 / 2);
+			 level * 2);
 	conn->target->host->log(ZKL_LOG_LOG, text, detail,
 							"Hold fewer locks, raise zklock.session_timeout, or grant the role root to the etcd user.");
 }

@@ -100,13 +100,13 @@ zkl_etcd_version_checks_lease_keys(const char *version)
 		(minor > 6 || (minor == 6 && patch >= 11) || (minor == 5 && patch >= 30) || (minor == 4 && patch >= 44));
 }
 
-/* N keys take about N * N microseconds (see doc/etcd.md), so this is 500 * sqrt(seconds). */
+/* Fitted to the measurement in doc/etcd.md. About two seconds pass before the keys begin to move. */
 int
 zkl_etcd_keys_warning_level(int seconds)
 {
 	int			keys = 0;
 
-	while (keys * keys < seconds * 250000)
+	while (keys * keys < (seconds - 2) * 42000)
 		keys += 100;
 	return keys;
 }

@@ -27,8 +27,8 @@ extern const char *zkl_etcd_version_hint(const char *version);
 extern bool zkl_etcd_version_checks_lease_keys(const char *version);
 
 /*
- * Returns the number of keys that such a version moves within a quarter of a session timeout of so
- * many seconds. About twice as many cannot be moved before the lease lapses.
+ * Returns half the number of keys that busy members of such a version can move before the lease lapses,
+ * with a session timeout of so many seconds.
  */
 extern int	zkl_etcd_keys_warning_level(int seconds);
 
