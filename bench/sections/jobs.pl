@@ -61,7 +61,7 @@ sub section_jobs
 		my $late = take_turns($runs,
 			overdue => sub { return list_late_jobs($server, 'zk_job_resume', 'overdue') },
 			paused => sub { return list_late_jobs($server, 'zk_job_pause', 'paused') });
-		$server->query('SELECT count(zk_job_unschedule(name)) FROM zk_jobs');
+		$server->query('SET client_min_messages = error; SELECT count(zk_job_unschedule(name)) FROM zk_jobs');
 		$server->stop;
 		figure("$kind: `zk_jobs` with 1,000 idle jobs, compared with 100",
 			sprintf('%.1f ms, a tenth %.1f ms', $r->{large}{ms}, $r->{small}{ms}), [ ratios($r, 'large', 'small', 'ms') ]);
