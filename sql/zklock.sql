@@ -425,7 +425,8 @@ CREATE FUNCTION zk_jobs(
 	OUT running_tick timestamptz, OUT last_caller text, OUT last_started_at timestamptz, OUT last_duration interval,
 	OUT failures integer, OUT last_error text, OUT last_error_at timestamptz, OUT schedule text,
 	OUT time_zone text, OUT mode text, OUT max_delay interval, OUT timeout interval,
-	OUT first_at timestamptz, OUT skipped_to timestamptz, OUT retry_delay interval, OUT max_attempts integer)
+	OUT first_at timestamptz, OUT skipped_to timestamptz, OUT retry_delay interval, OUT max_attempts integer,
+	OUT last_called_at timestamptz)
 RETURNS SETOF record
 AS 'MODULE_PATHNAME', 'zkl_jobs_view'
 LANGUAGE C VOLATILE PARALLEL RESTRICTED COST 10000 ROWS 100;
@@ -456,6 +457,7 @@ COMMENT ON COLUMN zk_jobs.first_at IS 'time before which the schedule has no tic
 COMMENT ON COLUMN zk_jobs.skipped_to IS 'time up to which ticks are given up';
 COMMENT ON COLUMN zk_jobs.retry_delay IS 'time from a failure to the next attempt at that tick';
 COMMENT ON COLUMN zk_jobs.max_attempts IS 'failed attempts after which a tick is skipped';
+COMMENT ON COLUMN zk_jobs.last_called_at IS 'time of the latest call of the job on this server, or the current time during its attempt; NULL if there was none since the server started';
 
 --
 -- Batches. "source" has no default, because an omitted server would purge a local table of the same name.
@@ -737,6 +739,22 @@ LANGUAGE C VOLATILE PARALLEL RESTRICTED COST 10000 ROWS 100;
 COMMENT ON FUNCTION zk_cluster_jobs(text, integer) IS
 'jobs with a tick record whose names begin with the prefix, with the last tick and any unfinished claim';
 
+CREATE FUNCTION zk_cluster_servers(OUT server text, OUT session text, OUT since timestamptz, OUT version text)
+RETURNS SETOF record
+AS 'MODULE_PATHNAME', 'zkl_cluster_servers'
+LANGUAGE C VOLATILE PARALLEL RESTRICTED COST 10000 ROWS 10;
+
+COMMENT ON FUNCTION zk_cluster_servers() IS
+'servers that have a session with this coordinator and use this root';
+
+CREATE FUNCTION zk_check(OUT subject text, OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record
+AS 'MODULE_PATHNAME', 'zkl_check'
+LANGUAGE C VOLATILE PARALLEL UNSAFE COST 10000 ROWS 10;
+
+COMMENT ON FUNCTION zk_check() IS
+'check the set-up of this server and database; the status is ok, warning or error, and problems come first';
+
 --
 -- Privileges by level. The levels are defined in src/backend/admin/grants.c.
 --
@@ -820,3 +838,5 @@ GRANT EXECUTE ON FUNCTION zk_cluster_locks(text, integer), zk_cluster_jobs(text,
 
 GRANT SELECT ON zk_jobs TO pg_monitor;
 GRANT EXECUTE ON FUNCTION zk_jobs(), zk_schedule_ticks(text, text, timestamptz, integer) TO pg_monitor;
+
+GRANT EXECUTE ON FUNCTION zk_cluster_servers(), zk_check() TO pg_monitor;

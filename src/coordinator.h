@@ -188,8 +188,10 @@ typedef enum ZklNoteKind
 								 * for whom on its server. On etcd it may go
 								 * earlier, after half the timeout: whoever
 								 * needs it to stay writes it again by then */
-	ZKL_NOTE_JOB				/* like a TICK in all respects: a job's
+	ZKL_NOTE_JOB,				/* like a TICK in all respects: a job's
 								 * schedule and its latest attempt */
+	ZKL_NOTE_MEMBER				/* a session's member node, under its own
+								 * name. It can only be listed. */
 } ZklNoteKind;
 
 #define ZKL_NOTE_SIZE		1024	/* bytes of data */
@@ -321,6 +323,7 @@ typedef struct ZklListItem
 	bool		has_subdirectories; /* the names that begin with "<name>/"
 									 * need a listing of their own */
 	bool		denied;			/* it may not be read */
+	int64_t		created;		/* LIST_JOBS: ms since 1970; 0 = not known */
 	int			len;			/* LIST_JOBS: the note */
 	char		data[ZKL_NOTE_SIZE];
 } ZklListItem;
@@ -368,18 +371,35 @@ zkl_folder_of_notes(char buf[ZKL_NOTE_PATH_SIZE], const char *root, ZklNoteKind 
 {
 	if (kind == ZKL_NOTE_JOB)
 		snprintf(buf, ZKL_NOTE_PATH_SIZE, "%s/.zklock/jobs", root);
+	else if (kind == ZKL_NOTE_MEMBER)
+		snprintf(buf, ZKL_NOTE_PATH_SIZE, "%s/.zklock", root);
 	else
 		zkl_note_folder(buf, root, kind == ZKL_NOTE_TICK);
 }
 
-/* Sets the path of a TICK or a JOB. */
+/* Sets the path of a TICK, a JOB or a MEMBER. */
 static inline void
 zkl_path_of_note(char buf[ZKL_NOTE_PATH_SIZE], const char *root, ZklNoteKind kind, const char *name)
 {
 	zkl_folder_of_notes(buf, root, kind);
 	buf += strlen(buf);
 	*buf = '/';
-	zkl_name_component(buf + 1, name);
+	if (kind == ZKL_NOTE_MEMBER)
+		strcpy(buf + 1, name);
+	else
+		zkl_name_component(buf + 1, name);
+}
+
+/* Does this entry of the folder stand for a note? If so, sets its name. */
+static inline bool
+zkl_name_of_note(char name[ZKL_NAME_MAX + 1], ZklNoteKind kind, const char *entry, size_t len)
+{
+	if (kind != ZKL_NOTE_MEMBER)
+		return zkl_component_name(name, entry, len);
+	if (zkl_member_server_length(entry, len) == 0)
+		return false;
+	snprintf(name, ZKL_NAME_MAX + 1, "%.*s", (int) len, entry);
+	return true;
 }
 
 /*
@@ -495,6 +515,8 @@ typedef struct ZklCoordinatorHealth
 	ZklTime		timeout;		/* as agreed upon */
 	char		server[ZKL_SERVER_SIZE];	/* that we are connected to */
 	char		version[ZKL_VERSION_SIZE];	/* its own; "" = it does not say */
+	const char *version_advice; /* a constant, or NULL if that version is
+								 * recommended */
 	ZklTime		heartbeat_sent; /* of the latest acknowledged one */
 	ZklTime		heartbeat_took;
 	uint64_t	heartbeats;
@@ -562,6 +584,7 @@ typedef struct ZklTarget
 	/* do not change */
 	const char *root;
 	const char *server_name;
+	const char *zklock_version; /* for the member's data; NULL = none */
 	const char *credentials_file;
 	ZklSasl		sasl;
 	const char *krb_service_name;	/* with a slash, a whole principal */

@@ -93,6 +93,7 @@ raise_no_answer(const ZklQuestion *question, int timeout)
 			(errcode(ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
 			 errmsg("%s did not answer a query about %s within %d ms", zkl_coordinator_name(),
 					question->kind == ZKL_QUESTION_LIST_LOCKS ? "its locks" :
+					question->note.kind == ZKL_NOTE_MEMBER ? "its servers" :
 					question->kind == ZKL_QUESTION_LIST_JOBS || question->kind == ZKL_QUESTION_HOLDERS ? "its jobs" :
 					zkl_lock_label(question->name), timeout),
 			 trouble != NULL ? errdetail("%s", zkl_text_for_message(trouble)) : 0,

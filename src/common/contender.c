@@ -17,6 +17,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "common/lockname.h"
+
 /* How the server prints its 32-bit counter: "%010d". */
 #define DIGITS	10
 
@@ -249,6 +251,17 @@ zkl_member_session(const char *member, const char *server_name)
 		strlen(member + len + 1) != 16 || strspn(member + len + 1, "0123456789abcdef") != 16)
 		return 0;
 	return (int64_t) strtoull(member + len + 1, NULL, 16);
+}
+
+size_t
+zkl_member_server_length(const char *member, size_t len)
+{
+	if (len < 18 || member[len - 17] != '-' || memchr(member, '/', len) != NULL || zkl_name_check(member, len) != ZKL_NAME_OK)
+		return 0;
+	for (size_t i = len - 16; i < len; i++)
+		if (strchr("0123456789abcdef", member[i]) == NULL)
+			return 0;
+	return len - 17;
 }
 
 void

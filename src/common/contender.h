@@ -114,6 +114,9 @@ extern void zkl_node_path(char *buf, const char *root, const char *name, const c
  */
 extern int64_t zkl_member_session(const char *member, const char *server_name);
 
+/* Returns the length of the server's name in such a name, or 0 if it is none. Any bytes are safe. */
+extern size_t zkl_member_server_length(const char *member, size_t len);
+
 /* Text of 16 random bytes as a version 4 uuid with dashes, lower case. */
 extern void zkl_uuid_format(char buf[ZKL_UUID_SIZE], const unsigned char random[16]);
 

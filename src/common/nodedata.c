@@ -206,6 +206,22 @@ zkl_nodedata_write(const ZklNodeData *data, char buf[ZKL_NODEDATA_SIZE])
 	return w.at;
 }
 
+/* A member has no database, user or breaker, so there is room. */
+size_t
+zkl_member_data_write(const ZklNodeData *data, const char *version, char buf[ZKL_NODEDATA_SIZE])
+{
+	Writer		w = {buf, zkl_nodedata_write(data, buf)};
+
+	if (version == NULL)
+		return w.at;
+	w.at--;
+	put_text(&w, ",\"version\":\"");
+	put_text(&w, version);
+	put_text(&w, "\"}");
+	buf[w.at] = '\0';
+	return w.at;
+}
+
 /*
  * Add a character to a string of "size" bytes that has "len", as something
  * that may be shown. Returns false, and adds nothing more, when it is full.

@@ -53,6 +53,9 @@ typedef struct ZklNodeData
  */
 extern size_t zkl_nodedata_write(const ZklNodeData *data, char buf[ZKL_NODEDATA_SIZE]);
 
+/* Likewise for a member node, which also has zklock's version unless that is NULL. */
+extern size_t zkl_member_data_write(const ZklNodeData *data, const char *version, char buf[ZKL_NODEDATA_SIZE]);
+
 /*
  * Read what zkl_nodedata_write() wrote. Any input is safe, NULL with length 0
  * too. Returns false when it is not a JSON object with a "server" string; then

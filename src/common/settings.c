@@ -42,6 +42,7 @@ char	   *zkl_root = NULL;
 
 /* What others see as the holder's server; part of the member node. Start. */
 char	   *zkl_server_name = NULL;
+bool		zkl_hosts_are_set = false;
 
 /* A file with user:password, mode 0600. With zklock.sasl = gssapi, a keytab. Start. */
 char	   *zkl_credentials_file = NULL;
@@ -205,6 +206,8 @@ check_hosts(char **newval, void **extra, GucSource source)
 	char		reason[256];
 	char		redacted[256];
 
+	if (source != PGC_S_TEST)
+		zkl_hosts_are_set = source != PGC_S_DEFAULT;
 	if (!zkl_hosts_check_any(*newval, reason, sizeof(reason)))
 	{
 		if (zkl_hosts_redact(*newval, redacted, sizeof(redacted)))

@@ -42,6 +42,8 @@ typedef enum ZklOnRevoke
 
 /* Settings; doc/reference.md has a paragraph for each. Times are in ms. */
 extern char *zkl_hosts;
+extern bool zkl_hosts_are_set;	/* in the worker: the value is not the
+								 * built-in default */
 extern char *zkl_root;
 extern char *zkl_server_name;
 extern char *zkl_credentials_file;

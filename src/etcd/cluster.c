@@ -16,6 +16,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "etcd/connection/version.h"
 #include "etcd/internal.h"
 
 #define TICK_PERIOD		ZKL_MS(1000)
@@ -199,6 +200,7 @@ health(Etcd *etcd, ZklCoordinatorHealth *health)
 	{
 		memcpy(health->server, etcd->conn.address, sizeof(health->server));
 		memcpy(health->version, etcd->conn.status.version, sizeof(health->version));
+		health->version_advice = zkl_etcd_version_advice(health->version);
 	}
 	health->heartbeat_sent = etcd->heartbeat_sent;
 	health->heartbeat_took = etcd->heartbeat_took;

@@ -95,9 +95,13 @@ static void
 advance_cursor(const ZklQuestion *question, const char *key, size_t len, char cursor[ZKL_CURSOR_SIZE])
 {
 	size_t		text = strnlen(key, len);
+	const char *slash = memchr(key, '/', Min(text, ZKL_NAME_MAX));
 	char		name[ZKL_NAME_MAX + 1];
 
-	if (!lists_jobs(question) && queue_of_key(key, len, name))
+	if (question->note.kind == ZKL_NOTE_MEMBER && slash != NULL)
+		skip_all_with(key, (size_t) (slash - key) + 1, cursor); /* a folder, such as
+																 * that of the jobs */
+	else if (!lists_jobs(question) && queue_of_key(key, len, name))
 		skip_all_with(key, strlen(name) + 2, cursor);
 	else if (len > 0 && key[0] == '.')
 		skip_all_with(key, 1, cursor);	/* no name begins with a dot */
@@ -112,8 +116,9 @@ static void
 add_item(const ZklQuestion *question, ZklAnswer *page, const char *key, size_t len, const EtcdKv *kv)
 {
 	ZklListItem *item = &page->items[page->nitems];
+	ZklNodeData member;
 
-	if (!(lists_jobs(question) ? zkl_component_name(item->name, key, len) : queue_of_key(key, len, item->name)) ||
+	if (!(lists_jobs(question) ? zkl_name_of_note(item->name, question->note.kind, key, len) : queue_of_key(key, len, item->name)) ||
 		strncmp(item->name, question->name, strlen(question->name)) != 0 ||
 		(page->nitems > 0 && strcmp(item->name, item[-1].name) == 0))
 		return;
@@ -121,6 +126,8 @@ add_item(const ZklQuestion *question, ZklAnswer *page, const char *key, size_t l
 	item->len = (int) Min(kv->value.len, ZKL_NOTE_SIZE);
 	if (item->len > 0)
 		memcpy(item->data, kv->value.data, item->len);
+	if (question->note.kind == ZKL_NOTE_MEMBER && zkl_nodedata_read(item->data, item->len, &member))
+		item->created = etcd_time_of(&member);
 	page->nitems++;
 }
 

@@ -243,8 +243,8 @@ show_node(const EtcdKv *kv, size_t skip, char node[ZKL_NODE_SIZE])
 }
 
 /* When it asked, by its own server's clock, ms since 1970: etcd keeps no times. 0 = not said. */
-static int64_t
-time_of(const ZklNodeData *data)
+int64_t
+etcd_time_of(const ZklNodeData *data)
 {
 	struct tm	tm = {0};
 	char		zone;
@@ -295,7 +295,7 @@ add_row(Etcd *etcd, ZklAnswer *rows, const char *lock, const EtcdKv *kv)
 	row->session = row->ours ? etcd_session_of(row->contender, &place) : 0;
 	if (row->session == 0)
 		row->session = kv->lease;
-	row->created = time_of(&row->data);
+	row->created = etcd_time_of(&row->data);
 	return row;
 }
 

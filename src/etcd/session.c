@@ -15,6 +15,7 @@
 #include <poll.h>
 #include <stdio.h>
 #include <string.h>
+#include <time.h>
 
 #include "etcd/internal.h"
 
@@ -290,10 +291,17 @@ member_txn(Etcd *etcd, const ZklEtcdLeaseStep *step, bool ours)
 	if (!ours)
 	{
 		ZklNodeData data = {.pid = etcd->target.pid, .timeout = (int) (etcd->lease.timeout / 1000)};
+		char	   *json = etcd_arena_alloc(&etcd->arena, ZKL_NODEDATA_SIZE);
+		time_t		now = time(NULL);
+		struct tm	utc;
 
+		/* etcd records no times. */
+		if (gmtime_r(&now, &utc) != NULL)
+			(void) strftime(data.since, sizeof(data.since), "%Y-%m-%d %H:%M:%SZ", &utc);
 		snprintf(data.server, sizeof(data.server), "%s", etcd->target.server_name);
 		snprintf(data.application, sizeof(data.application), "zklock worker");
-		etcd_put_data(etcd, put, &data);
+		put->value.len = zkl_member_data_write(&data, etcd->target.zklock_version, json);
+		put->value.data = (uint8_t *) json;
 	}
 	(void) etcd_get(&etcd->arena, txn, ETCD_ELSE, key);
 	return txn;

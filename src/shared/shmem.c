@@ -128,6 +128,8 @@ shmem_startup(void)
 			pg_atomic_init_u32(&zkl_shared->trouble[i].version, 0);
 		pg_atomic_init_u32(&zkl_shared->server.version, 0);
 		pg_atomic_init_u32(&zkl_shared->version.version, 0);
+		pg_atomic_init_u32(&zkl_shared->version_advice.version, 0);
+		zkl_calls_init(zkl_shared->calls);
 		init_health(&zkl_shared->health);
 		zkl_stats_init(&zkl_shared->stats);
 		zkl_desks_init(zkl_shared->desks);

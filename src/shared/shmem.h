@@ -23,6 +23,7 @@
 #include "common/clock.h"
 #include "coordinator.h"
 #include "shared/board.h"
+#include "shared/calls.h"
 #include "shared/desk.h"
 #include "shared/entry.h"
 #include "shared/quota.h"
@@ -151,11 +152,13 @@ typedef struct ZklShared
 	ZklText		server;			/* of the coordinator, that the worker is
 								 * connected to */
 	ZklText		version;		/* its own */
+	ZklText		version_advice; /* "" = that version is recommended */
 
 	ZklHealth	health;
 	ZklStats	stats;
 	ZklDesk		desks[ZKL_DESKS];
 	ZklBoard	board;
+	ZklCallEntry calls[ZKL_CALLS];
 	ZklAllowance allowances[ZKL_ALLOWANCES];
 	ZklJobCount jobs[ZKL_ALLOWANCES];
 	pg_atomic_uint64 entries_taken; /* ever; a backend adds one after it has
@@ -214,6 +217,7 @@ extern void zkl_text_write(ZklText *text, const char *to);
 extern bool zkl_coordinator_clock(TimestampTz *now);
 
 /* trouble.c */
+extern void zkl_trouble_entries(char *entries[ZKL_TROUBLES]);
 extern char *zkl_trouble_text(void);
 extern bool zkl_trouble_has_any(uint32 causes);
 extern void zkl_trouble_write(ZklTrouble cause, const char *text);

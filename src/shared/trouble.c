@@ -11,6 +11,7 @@
 
 #include "lib/stringinfo.h"
 
+#include "common/settings.h"
 #include "shared/shmem.h"
 
 /* An entry is left out while it is only the symptom of one of these causes. */
@@ -25,7 +26,15 @@ static const uint32 symptom_of[ZKL_TROUBLES] = {
 void
 zkl_trouble_write(ZklTrouble cause, const char *text)
 {
+	char		longer[ZKL_TROUBLE_SIZE];
+
 	Assert(cause < ZKL_TROUBLES);
+	if (!zkl_hosts_are_set && text[0] != '\0' &&
+		(cause == ZKL_TROUBLE_LIBRARY || cause == ZKL_TROUBLE_CONNECTION || cause == ZKL_TROUBLE_WRONG_SERVER))
+	{
+		snprintf(longer, sizeof(longer), "%s (zklock.hosts is not set)", text);
+		text = longer;
+	}
 	zkl_text_write(&zkl_shared->trouble[cause], text);
 }
 
@@ -50,23 +59,40 @@ zkl_trouble_has_any(uint32 causes)
 	return false;
 }
 
+/* Sets the entry of each cause, palloc'd, or NULL if it has none or is only a symptom. */
+void
+zkl_trouble_entries(char *entries[ZKL_TROUBLES])
+{
+	char		entry[ZKL_TROUBLE_SIZE];
+	uint32		found = 0;
+
+	for (int cause = 0; cause < ZKL_TROUBLES; cause++)
+	{
+		entries[cause] = NULL;
+		if ((found & symptom_of[cause]) != 0 || !zkl_text_read(&zkl_shared->trouble[cause], entry))
+			continue;
+		entries[cause] = pstrdup(entry);
+		found |= ZKL_TROUBLE_BIT(cause);
+	}
+}
+
 /* Returns all entries, separated by semicolons and palloc'd, or NULL if there is none. */
 char *
 zkl_trouble_text(void)
 {
 	StringInfoData all;
-	char		entry[ZKL_TROUBLE_SIZE];
-	uint32		found = 0;
+	char	   *entries[ZKL_TROUBLES];
 
 	initStringInfo(&all);
+	zkl_trouble_entries(entries);
 	for (int cause = 0; cause < ZKL_TROUBLES; cause++)
 	{
-		if ((found & symptom_of[cause]) != 0 || !zkl_text_read(&zkl_shared->trouble[cause], entry))
+		if (entries[cause] == NULL)
 			continue;
-		if (found != 0 && all.data[all.len - 1] == '.')
+		if (all.len > 0 && all.data[all.len - 1] == '.')
 			all.len--;
-		appendStringInfo(&all, "%s%s", found != 0 ? "; " : "", entry);
-		found |= ZKL_TROUBLE_BIT(cause);
+		appendStringInfo(&all, "%s%s", all.len > 0 ? "; " : "", entries[cause]);
+		pfree(entries[cause]);
 	}
-	return found != 0 ? all.data : NULL;
+	return all.len > 0 ? all.data : NULL;
 }

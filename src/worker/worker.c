@@ -216,6 +216,7 @@ current_target(void)
 		.ssl_key_file = zkl_ssl_key_file,
 		.root = zkl_root,
 		.server_name = zkl_server_name,
+		.zklock_version = ZKLOCK_VERSION,
 		.credentials_file = zkl_credentials_file,
 		.sasl = (ZklSasl) zkl_sasl,
 		.krb_service_name = zkl_krb_service_name,
@@ -334,6 +335,7 @@ publish_health(void)
 	pg_atomic_write_u64(&health->in_flight, now.in_flight);
 	pg_atomic_write_u64(&health->requests, now.requests);
 	zkl_text_write(&zkl_shared->server, now.server);
+	zkl_text_write(&zkl_shared->version_advice, now.version_advice != NULL ? now.version_advice : "");
 	zkl_text_write(&zkl_shared->version, now.version);
 }
 

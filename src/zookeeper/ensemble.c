@@ -444,6 +444,7 @@ health(Zk *zk, ZklCoordinatorHealth *health)
 	health->timeout = zk->lease.timeout;
 	memcpy(health->server, zk->server, sizeof(health->server));
 	snprintf(health->version, sizeof(health->version), "%s", zk_version_of_server(zk));
+	health->version_advice = zk_version_advice(health->version);
 	health->heartbeat_sent = zk->heartbeat_sent;
 	health->heartbeat_took = zk->heartbeat_took;
 	health->clock = zk->clock;

@@ -75,22 +75,14 @@ static bool
 send_member(Zk *zk, ZklTime now)
 {
 	char		directory[ZKL_PATH_SIZE];
-	ZklNodeData data;
-	char		json[ZKL_NODEDATA_SIZE];
-	size_t		len;
 
 	snprintf(directory, sizeof(directory), "%s/.zklock", zk->target.root);
 	if (!zk_send_mkdirs(zk, directory, on_root, on_root, -1, now))
 		return false;
 
-	memset(&data, 0, sizeof(data));
-	snprintf(data.server, sizeof(data.server), "%s", zk->target.server_name);
-	data.pid = zk->target.pid;
-	snprintf(data.application, sizeof(data.application), "zklock worker");
-	len = zkl_nodedata_write(&data, json);
 	zk->survivor->member_version = -1;	/* it counts anew */
-	return zk_sent(zk, zkl_send_create(zk_op(zk, on_member, -1, now), zk->member_path, json,
-									   (int) len, ZKL_CREATE_EPHEMERAL, zk->target.creator_only),
+	return zk_sent(zk, zkl_send_create(zk_op(zk, on_member, -1, now), zk->member_path, zk->member_data,
+									   zk->member_len, ZKL_CREATE_EPHEMERAL, zk->target.creator_only),
 				   now);
 }
 

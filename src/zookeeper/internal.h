@@ -299,6 +299,8 @@ struct ZklCoordinator
 	uint32_t	connection;		/* number of the latest one */
 	bool		member_known;	/* our member node exists */
 	char		member_path[ZKL_PATH_SIZE];
+	char		member_data[ZKL_NODEDATA_SIZE]; /* each write repeats it */
+	int			member_len;
 	int			root_rc;		/* of its parents; see zk_mkdirs_result() */
 	int64_t		zxid;			/* of this worker's latest heartbeat; 0 = none */
 	ZklTime		disconnected_at;
@@ -554,6 +556,7 @@ extern void zk_loss_publish(Zk *zk, ZklTime now);
 
 /* version.c */
 extern const char *zk_version_hint(int major, int minor, int patch);
+extern const char *zk_version_advice(const char *version);
 extern const char *zk_version_of_server(Zk *zk);
 extern void zk_version_advance(Zk *zk, ZklTime now);
 

@@ -95,7 +95,7 @@ name_of_child(const ZklQuestion *question, const char *child, char name[ZKL_NAME
 	bool		valid;
 
 	if (lists_jobs(question))
-		valid = zkl_component_name(name, child, strlen(child));
+		valid = zkl_name_of_note(name, question->note.kind, child, strlen(child));
 	else
 		valid = snprintf(name, ZKL_NAME_MAX + 1, "%.*s%s", directory_length(question->name), question->name,
 						 child) <= ZKL_NAME_MAX && zkl_is_queue_name(name, strlen(name));
@@ -183,7 +183,7 @@ zk_listing_send(Zk *zk, int place, ZklTime now)
 		return send_page(zk, place, kept, now);
 
 	/* Reads that follow a write are current on any server. */
-	if (question->note.kind == ZKL_NOTE_JOB && !zk_write_member(zk, zk_op(zk, NULL, -1, now), now))
+	if (question->note.kind != ZKL_NOTE_TICK && !zk_write_member(zk, zk_op(zk, NULL, -1, now), now))
 		return false;
 	return zk_sent(zk, zkl_send_list(listing_op(zk, on_directory, place, 0, now), path, false), now);
 }
@@ -258,6 +258,7 @@ on_item(Zk *zk, ZklOp *op, ZklTime now)
 	else if (op->rc == ZKL_RC_OK && lists_jobs(&asked->question))
 	{
 		item->exists = true;
+		item->created = op->ctime;
 		item->len = Min(op->len, ZKL_NOTE_SIZE);
 		memcpy(item->data, op->text, item->len);
 	}

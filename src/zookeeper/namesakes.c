@@ -131,7 +131,7 @@ on_suspected(Zk *zk, ZklOp *op, ZklTime now)
 bool
 zk_write_member(Zk *zk, ZklOp *op, ZklTime now)
 {
-	if (!zk_sent(zk, zkl_send_set(op, zk->member_path, "", 0), now))
+	if (!zk_sent(zk, zkl_send_set(op, zk->member_path, zk->member_data, zk->member_len), now))
 		return false;
 	zk->member_writes++;
 	return true;

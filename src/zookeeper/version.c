@@ -44,6 +44,17 @@ zk_version_hint(int major, int minor, int patch)
 	return NULL;
 }
 
+/* The same for a version as text. */
+const char *
+zk_version_advice(const char *version)
+{
+	int			major;
+	int			minor;
+	int			patch;
+
+	return sscanf(version, "%4d.%4d.%4d", &major, &minor, &patch) == 3 ? zk_version_hint(major, minor, patch) : NULL;
+}
+
 /* Returns the record of the connected node. A new one replaces the oldest. */
 static NodeVersion *
 record_of_server(Zk *zk)

@@ -485,15 +485,21 @@ is_preloaded_first(void)
 	return len == 6 && strncmp(first, "zklock", len) == 0;
 }
 
+bool
+zkl_guard_is_first(void)
+{
+	return zkl_guard.first_in_line;
+}
+
 void
 zkl_guard_init(void)
 {
 	zkl_guard.first_in_line = is_preloaded_first();
 	if (!zkl_guard.first_in_line)
 		ereport(WARNING,
-				(errmsg("zklock is not the first entry in shared_preload_libraries"),
-				 errdetail("The commit callbacks of earlier libraries run after zklock's final lock check, with no time limit."),
-				 errhint("Put zklock first, unless another library must be first.")));
+				(errmsg(ZKL_NOT_FIRST_MESSAGE),
+				 errdetail(ZKL_NOT_FIRST_DETAIL),
+				 errhint(ZKL_NOT_FIRST_HINT)));
 
 	zkl_statements_init();
 	zkl_terminate_init();

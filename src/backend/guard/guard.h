@@ -60,6 +60,13 @@
 /* From _PG_init, when preloading. */
 extern void zkl_guard_init(void);
 
+/* Was zklock preloaded before all other libraries? Otherwise the log and zk_check() have these texts. */
+extern bool zkl_guard_is_first(void);
+
+#define ZKL_NOT_FIRST_MESSAGE	"zklock is not the first entry in shared_preload_libraries"
+#define ZKL_NOT_FIRST_DETAIL	"The commit callbacks of earlier libraries run after zklock's final lock check, with no time limit."
+#define ZKL_NOT_FIRST_HINT		"Put zklock first, unless another library must be first."
+
 /*
  * At every use of a lock: raises ZK001 when this transaction is doomed, when a
  * lock was lost and that is not acknowledged, or when the transaction relies on

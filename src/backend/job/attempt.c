@@ -41,6 +41,7 @@ zkl_attempt_init(ZklAttempt *attempt, FunctionCallInfo fcinfo)
 	attempt->name = text_to_cstring(PG_GETARG_TEXT_PP(0));
 	zkl_call_init(&attempt->call, timestamptz_to_str);
 	zkl_copy_utf8(attempt->call.caller, sizeof(attempt->call.caller), zkl_server_name);
+	zkl_calls_note(lock, 0);
 }
 
 void
@@ -278,7 +279,10 @@ zkl_attempt_start(ZklAttempt *attempt)
 
 	log_limit(attempt);
 	if (call->started)
+	{
 		zkl_history_start(store->name, call->token, call->plan.tick, call->caller);
+		zkl_calls_note(store->name, call->token);
+	}
 	raise_verdict(attempt);
 	return call->started;
 }
@@ -358,6 +362,9 @@ zkl_attempt_end(ZklAttempt *attempt, ZklEnding ending, const char *error)
 	attempt->call.started = false;
 	attempt->call.limited = DT_NOBEGIN;
 	zkl_history_end(attempt->store.name, attempt->call.token, ending, error);
+
+	/* A scheduler makes no further call while this one runs. */
+	zkl_calls_note(attempt->store.name, 0);
 
 	if (INTERRUPTS_CAN_BE_PROCESSED())
 		zkl_store_init(&store, attempt->store.name, ZKL_STORE_OPTIONAL);

@@ -43,7 +43,7 @@ typedef struct ZklAttempt
 	ZklTickClaim *claim;
 } ZklAttempt;
 
-/* Prepares an attempt by this server at the job that the first argument names. */
+/* Prepares an attempt by this server at the job that the first argument names, and records the call. */
 extern void zkl_attempt_init(ZklAttempt *attempt, FunctionCallInfo fcinfo);
 
 /* Raises 55000 if this backend holds the job's lock, which would not exclude it. */

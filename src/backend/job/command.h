@@ -28,6 +28,12 @@ typedef struct ZklCommand
 extern ZklCommand zkl_command_parse(const char *job, const char *source, bool may_commit);
 
 /*
+ * lookup.c. If the command is a single CALL for which no procedure exists, returns PostgreSQL's message.
+ * Otherwise returns NULL. Evaluates nothing, and raises no error but a cancel.
+ */
+extern const char *zkl_command_find_fault(const ZklCommand *command);
+
+/*
  * Executes the statements as the current user, with the tick as $1, and discards their results.
  * Requires a nonatomic SPI connection. The caller commits the last transaction, and then ends the
  * tick in "session".

@@ -247,3 +247,24 @@ zkl_refuse_moving_start(FunctionCallInfo fcinfo, int argno, const ZklCalendar *c
 				 errdetail("Each call would start a new schedule, and run its first tick."),
 				 errhint("Use the same constant in every call, such as '2026-01-01 02:00'.")));
 }
+
+void
+zkl_refuse_command_as_zone(const char *time_zone)
+{
+	static const char *const commands[] = {
+		"alter", "analyze", "begin", "call", "checkpoint", "cluster", "copy", "create", "delete", "do", "drop", "insert", "merge",
+		"notify", "refresh", "reindex", "select", "set", "truncate", "update", "vacuum", "with", "--", "/*"
+	};
+	const char *word = time_zone + strspn(time_zone, " \t\r\n(");
+
+	for (int i = 0; i < lengthof(commands); i++)
+	{
+		size_t		length = strlen(commands[i]);
+
+		if (pg_strncasecmp(word, commands[i], length) == 0 && !(isalpha((unsigned char) word[0]) && isalpha((unsigned char) word[length])))
+			ereport(ERROR,
+					(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+					 errmsg("invalid time zone \"%s\" for a job", time_zone),
+					 errhint("zk_job_schedule takes no command. Pass it to zk_job_run_due, and let a scheduler such as pg_cron call that each minute.")));
+	}
+}

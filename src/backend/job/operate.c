@@ -13,6 +13,7 @@
 #include "postgres.h"
 
 #include "access/xact.h"
+#include "lib/stringinfo.h"
 #include "miscadmin.h"
 #include "storage/ipc.h"
 #include "utils/builtins.h"
@@ -183,6 +184,7 @@ apply_arguments(FunctionCallInfo fcinfo, ZklRecord *record)
 	zkl_require_argument(fcinfo, ARG_SCHEDULE, "schedule");
 	zkl_require_argument(fcinfo, ARG_TIME_ZONE, "time_zone");
 	zkl_require_argument(fcinfo, ARG_MODE, "mode");
+	zkl_refuse_command_as_zone(text_to_cstring(PG_GETARG_TEXT_PP(ARG_TIME_ZONE)));
 	if (!PG_ARGISNULL(ARG_FIRST_AT))
 		record->first_at = zkl_schedule_first_at(PG_GETARG_TIMESTAMPTZ(ARG_FIRST_AT));
 	record->mode = mode_argument(fcinfo);
@@ -208,19 +210,58 @@ describe_schedule(const ZklRecord *record)
 					record->first_at != DT_NOBEGIN ? timestamptz_to_str(record->first_at) : "none");
 }
 
+static void
+add_argument(StringInfo list, const char *name, const char *value)
+{
+	appendStringInfo(list, "%s%s => %s", list->len > 0 ? ", " : "", name, quote_literal_cstr(value));
+}
+
+static char *
+interval_text(int64 length)
+{
+	Interval	interval = {.time = length % USECS_PER_DAY, .day = (int32) (length / USECS_PER_DAY)};
+
+	return DatumGetCString(DirectFunctionCall1(interval_out, IntervalPGetDatum(&interval)));
+}
+
+/* Returns the stored settings that a change replaces with their defaults, as the arguments that set them. */
+static char *
+describe_dropped(const ZklRecord *old, const ZklRecord *record, bool with_retry)
+{
+	StringInfo	list = makeStringInfo();
+
+	if (!zkl_record_is_scheduled(old))
+		return list->data;
+	if (pg_strcasecmp(record->zone, "UTC") == 0 && pg_strcasecmp(old->zone, "UTC") != 0)
+		add_argument(list, "time_zone", zkl_text_for_message(old->zone));
+	if (record->mode == ZKL_JOB_RETRY && old->mode != ZKL_JOB_RETRY)
+		add_argument(list, "mode", zkl_job_modes[old->mode]);
+	if (record->max_delay == 0 && old->max_delay > 0)
+		add_argument(list, "max_delay", interval_text(old->max_delay));
+	if (record->timeout == 0 && old->timeout > 0)
+		add_argument(list, "timeout", interval_text(old->timeout));
+	if (with_retry && record->retry_delay == 0 && old->retry_delay > 0)
+		add_argument(list, "retry_delay", interval_text(old->retry_delay));
+	if (with_retry && record->max_attempts == 0 && old->max_attempts > 0)
+		add_argument(list, "max_attempts", psprintf(INT64_FORMAT, old->max_attempts));
+	return list->data;
+}
+
 /* Raises the error, unless it is ZKL_CHANGE_OK. */
 static void
 refuse_schedule(const Operation *op, const ZklRecord *old, ZklChangeError error)
 {
 	const char *old_mode = op->store.exists ? psprintf("\"%s\"", zkl_job_modes[old->mode]) : "\"retry\" or \"no retry\"";
+	const char *omitted = describe_dropped(old, &op->store.record, false);
 
 	if (error == ZKL_CHANGE_NEEDS_FIRST_AT)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("changing the ticks or the mode of job \"%s\" requires a first_at that is not in the past", op->job),
 				 errdetail("The job has %s. The call has %s.", describe_ticks(old), describe_ticks(&op->store.record)),
-				 errhint("To keep the time zone and the mode, repeat them and omit first_at. "
-						 "To change them, set first_at to the first new tick; earlier ticks are then given up.")));
+				 errhint("%s To change the time zone or the mode, set first_at to the first new tick; earlier ticks are then given up.",
+						 omitted[0] != '\0' ? psprintf("To keep the job's settings, add %s, and omit first_at.", omitted) :
+						 "To keep the time zone and the mode, repeat them and omit first_at.")));
 	if (error == ZKL_CHANGE_REPEATS)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -242,6 +283,7 @@ zkl_job_schedule(PG_FUNCTION_ARGS)
 	ZklRecord	old;
 	ZklDefinition definition = {.old = &old, .has_first_at = !PG_ARGISNULL(ARG_FIRST_AT)};
 	TimestampTz last;			/* an unfinished tick stops the calls too */
+	const char *dropped = "";
 
 	definition.transaction_start = GetCurrentTransactionStartTimestamp();
 	do
@@ -255,8 +297,19 @@ zkl_job_schedule(PG_FUNCTION_ARGS)
 			continue;
 		read_facts(op, &old, DEBUG1);
 		refuse_schedule(op, &old, zkl_change_schedule(&op->change, record, &definition));
+
+		/*
+		 * If the reply to the write is lost, the next read already has the
+		 * new settings.
+		 */
+		dropped = describe_dropped(&old, record, true);
 	} while (!write_logged(op, zkl_store_write, describe_schedule(record)));
 
+	if (dropped[0] != '\0')
+		ereport(NOTICE,
+				(errmsg("job \"%s\" no longer has %s", op->job, dropped),
+				 errdetail("An omitted argument of zk_job_schedule gets its default, not its stored value.%s",
+						   record->mode == ZKL_JOB_NO_RETRY ? " The mode \"no retry\" has no retry settings." : "")));
 	if (op->change.running != DT_NOBEGIN)
 		ereport(WARNING,
 				(errmsg("job \"%s\" gives up its running tick if that attempt fails", op->job),

@@ -46,6 +46,7 @@
 #include "backend/lock/ticks.h"
 #include "backend/preconditions.h"
 #include "backend/row.h"
+#include "shared/calls.h"
 
 /* How often a tick is tried again after a serialization failure at the fence. */
 #define MAX_CONFLICTS	3
@@ -385,6 +386,32 @@ check_call(FunctionCallInfo fcinfo, void *arg)
 	zkl_attempt_refuse_holder(attempt, psprintf("%s acquires and releases that lock itself.", run->procedure));
 }
 
+/* An idle call of zk_job_run has not read the job record. */
+static bool
+is_paused(const ZklAttempt *attempt)
+{
+	ZklStore	store;
+
+	if (attempt->call.uses_stored)
+		return attempt->store.record.paused;
+	zkl_store_init(&store, attempt->store.name, ZKL_STORE_OPTIONAL);
+	zkl_store_peek(&store);
+	return store.record.paused;
+}
+
+/* A call with nothing due reports a command that would fail at the next tick. */
+static void
+warn_of_fault(const Run *run)
+{
+	const char *fault = zkl_command_find_fault(&run->command);
+
+	if (zkl_calls_note_fault(run->attempt.store.name, fault != NULL && !is_paused(&run->attempt)))
+		ereport(WARNING,
+				(errcode(ERRCODE_UNDEFINED_FUNCTION),
+				 errmsg("the command of job \"%s\" will fail: %s", run->attempt.name, fault),
+				 errhint("Correct the command, or create the procedure before the next tick. The parameter $1 has the type timestamptz.")));
+}
+
 /* Runs the open ticks for the CALL of a procedure, and returns its result: outcome and tick. */
 static Datum
 run_ticks(Run *run, FunctionCallInfo fcinfo)
@@ -402,6 +429,8 @@ run_ticks(Run *run, FunctionCallInfo fcinfo)
 			continue;
 	}
 	zkl_attempt_log_outcome(attempt);
+	if (run->done == DT_NOBEGIN && strcmp(attempt->call.outcome, "not due") == 0)
+		warn_of_fault(run);
 
 	zkl_row_put_text(&row, run->done != DT_NOBEGIN ? "done" : attempt->call.outcome);
 	zkl_row_put_instant(&row, run->done);

@@ -34,6 +34,7 @@
 #include "backend/row.h"
 #include "common/errors.h"
 #include "common/settings.h"
+#include "shared/calls.h"
 
 /* A job that starts attempts faster than this many checks can follow is running. */
 #define MAX_CHECKS	3
@@ -153,7 +154,7 @@ put_job(FunctionCallInfo fcinfo, const Job *job)
 	static const char *const columns[] = {
 		"name", "state", "last_tick", "next_tick", "running_tick", "last_caller", "last_started_at", "last_duration",
 		"failures", "last_error", "last_error_at", "schedule", "time_zone", "mode", "max_delay", "timeout", "first_at",
-		"skipped_to", "retry_delay", "max_attempts", NULL
+		"skipped_to", "retry_delay", "max_attempts", "last_called_at", NULL
 	};
 	const ZklStore *store = &job->store;
 	const ZklRecord *record = &store->record;
@@ -183,6 +184,7 @@ put_job(FunctionCallInfo fcinfo, const Job *job)
 		zkl_row_put(&row, Int32GetDatum((int32) record->max_attempts));
 	else
 		zkl_row_put_null(&row);
+	zkl_row_put_instant(&row, zkl_calls_latest(store->name, record->unreported ? record->token : 0));
 	zkl_row_finish(fcinfo, &row);
 }
 

@@ -87,6 +87,20 @@ zkl_etcd_version_hint(const char *version)
 	return hint;
 }
 
+const char *
+zkl_etcd_version_advice(const char *version)
+{
+	int			major,
+				minor,
+				patch;
+
+	if (sscanf(version, "%9d.%9d.%9d", &major, &minor, &patch) != 3 || major > 3 || (major == 3 && minor >= FIRST_MINOR + MINORS))
+		return NULL;
+	if (major < 3 || minor < FIRST_MINOR)
+		return zkl_etcd_version_hint(version);
+	return patch < series[minor - FIRST_MINOR].recommended ? series[minor - FIRST_MINOR].advice : NULL;
+}
+
 bool
 zkl_etcd_version_checks_lease_keys(const char *version)
 {

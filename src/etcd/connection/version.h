@@ -20,6 +20,9 @@
  */
 extern const char *zkl_etcd_version_hint(const char *version);
 
+/* Returns what to use instead of this version in production, as a constant; or NULL if it is recommended. */
+extern const char *zkl_etcd_version_advice(const char *version);
+
 /*
  * Does this version check every key of a lease for each put by a user other than root? Moving keys to
  * another lease then takes quadratic time. Returns true if the version is not known.

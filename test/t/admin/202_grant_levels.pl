@@ -22,7 +22,8 @@ my %level = (
 	fence => [qw(zk_fence_check zk_fence_guard zk_fence_once zk_fence_once_last zk_fence_require SELECT:zk_fence_remote INSERT:zk_fence_remote)],
 	monitor => [
 		qw(zk_locks zk_session zk_lock_stats zk_lock_stats_total zk_lock_queue zk_lock_chain zk_waits zk_cluster_locks zk_cluster_jobs
-		  SELECT:zk_locks SELECT:zk_session SELECT:zk_lock_stats SELECT:zk_lock_blockers SELECT:zk_fence_remote zk_jobs SELECT:zk_jobs)],
+		  SELECT:zk_locks SELECT:zk_session SELECT:zk_lock_stats SELECT:zk_lock_blockers SELECT:zk_fence_remote zk_jobs SELECT:zk_jobs
+		  zk_cluster_servers zk_check)],
 	operate => [
 		qw(zk_lock_break zk_tick_reset zk_fence_reset zk_fence_once_reset zk_stats_reset SELECT:zk_fence
 		  zk_job_schedule zk_job_unschedule zk_job_pause zk_job_resume zk_job_skip zk_job_add_tick zk_job_set_retry)]);
@@ -150,7 +151,7 @@ command_like([ 'zklock-run', '-q', '-d', $node->connstr('restored') . ' user=bat
 	qr/^\d+$/, 'job is enough for zklock-run');
 
 # Older versions lack some objects. The update adds them to each whole level, and to nothing else.
-my $since_1_7 = qr/zk_batch_/;
+my $since_1_7 = qr/zk_batch_|zk_cluster_servers|zk_check/;
 my %new_objects = (
 	'1.1' => qr/zk_job_(?!run$)|zk_jobs|zk_schedule_ticks|zk_fence_require|$since_1_7/,
 	'1.2' => qr/zk_job_add_tick|zk_job_set_retry|zk_fence_require|$since_1_7/,
@@ -186,8 +187,15 @@ END
 	foreach my $database ($updated, $restored)
 	{
 		is(privileges_of("old $_", $database), of_levels($_), "$database: $_ is whole") foreach sort keys %level;
+		is(privileges_of('pg_monitor', $database), of_levels('monitor'), "$database: so is that of pg_monitor");
 	}
 }
+
+sql($node, "CREATE DATABASE $_") foreach qw(reduced reduced_again);
+sql($node, q{CREATE EXTENSION zklock VERSION '1.6'; REVOKE ALL ON FUNCTION zk_cluster_locks FROM pg_monitor; ALTER EXTENSION zklock UPDATE}, 'reduced');
+command_ok([ 'pg_dump', '-Fc', '-f', $dump, $node->connstr('reduced') ], 'pg_dump with a reduced pg_monitor');
+command_ok([ 'pg_restore', '--exit-on-error', '-d', $node->connstr('reduced_again'), $dump ], 'pg_restore');
+unlike(privileges_of('pg_monitor', $_), $since_1_7, "$_: pg_monitor without its whole level gets nothing") foreach qw(reduced reduced_again);
 
 # A target needs no preloading.
 $node->append_conf('postgresql.conf', "shared_preload_libraries = ''");

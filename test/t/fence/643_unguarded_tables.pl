@@ -58,13 +58,18 @@ sub guard
 	return "CREATE TRIGGER ${level}_$table BEFORE $events ON $table FOR EACH $level EXECUTE FUNCTION zk_fence_guard($arguments);";
 }
 
-# Returns the first column of the list, after these commands.
+# Returns the first column of the list, after these commands. zk_check() has its own copy of the query.
+my ($own_query) = slurp_file('src/backend/check/guards.c') =~ /unguarded\[\] =(.*?");/s;
+is(join('', $own_query =~ /"(.*)"/g) =~ s/\s//gr, $query =~ s/--.*//gr =~ s/[\s;]//gr, 'zk_check() has the same query');
 sub listed
 {
 	my ($commands) = @_;
-	my $answer = $session->query("BEGIN; $commands; $query ROLLBACK");
+	my $answer = $session->query("BEGIN; $commands; $query SELECT status FROM zk_check() WHERE subject ~ '^(guards|table )' LIMIT 1; ROLLBACK");
 	die $answer if $answer =~ /ERROR/;
-	return join ' ', uniq sort map { s/\|.*//r } split /\n/, $answer;
+	my @rows = split /\n/, $answer;
+	my $status = pop @rows;
+	die "zk_check() says $status for: $commands" if $status ne (@rows ? 'warning' : 'ok');
+	return join ' ', uniq sort map { s/\|.*//r } @rows;
 }
 
 my @trees = ([qw(p0 p1 p2 p3 p4)], [qw(c0 c1 c2 c3 side)]);

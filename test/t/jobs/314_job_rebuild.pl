@@ -34,6 +34,7 @@ $node->append_conf('postgresql.conf', "zklock.root = '/rebuilt'");
 $node->restart;
 wait_for_lease($node);
 is(sql($node, $settings), '', 'another root has no jobs');
+like(answer($node, $block{'save-jobs'}), qr/WARNING.*saved_jobs is unchanged/, 'a scheduled save keeps the copy');
 sql($node, $block{'restore-jobs'});
 is(sql($node, $settings), $before, 'they are restored there');
 
@@ -42,6 +43,10 @@ is(sql($node, $settings), $before =~ s/00:01:30\|4/|/r, 'so is a table that vers
 
 sql($node, run_due($_, "INSERT INTO ran VALUES ('$_', \$1)")) foreach qw(half later new paused skipped);
 is(sql($node, 'SELECT * FROM ran ORDER BY 1, 2'), "half|$t1\nhalf|$t2\nnew|$t0\nnew|$t1\nnew|$t2\nskipped|$t2", 'exactly the open ticks run');
+
+sql($node, q{SELECT zk_job_unschedule('later')});
+like(answer($node, $block{'save-jobs'}), qr/WARNING.*remain only in saved_jobs_before: later$/m, 'a save names the jobs that are gone');
+is(answer($node, $block{'save-jobs'} . 'SELECT (SELECT count(*) FROM saved_jobs), count(*) FROM saved_jobs_before'), '4|5', 'and the next one keeps the old copy');
 
 $node->stop;
 done_testing();

@@ -94,7 +94,8 @@ is(answer($node_a, run_due('repaired', 'SELECT')) . job($node_b, 'repaired', 'st
 sql($node_a, q{SELECT zk_job_schedule('skipped', '@yearly')});
 edit_record(record_path('skipped'), 'skipped', 86400);
 like(job($node_b, 'skipped', 'state, last_error'), qr/^failing\|ticks are skipped up to a future time.*zk_job_skip/, 'a skip in the future');
-$expected{$_} = 'ZklockJobFailing' foreach qw(future skipped);
+$expected{future} = 'ZklockJobFailing';
+$expected{skipped} = 'ZklockJobFailing ZklockJobNotCalled';
 
 # Server b has a copy of the target, which ends before the first tick.
 sql($ledger, "SELECT zk_fence_once_reset('$_', '@{[ tick(-1) ]}')", 'copy') foreach qw(twice stuck);
@@ -123,7 +124,7 @@ $runner = ZkTest::Session->new($node_b);
 sql($node_a, schedule_hourly('waits', q{timeout => '5 s'}));
 $runner->send(run_due('waits', 'INSERT INTO work DEFAULT VALUES'));
 job_becomes($node_a, 'waits', q{state, running_tick, last_error LIKE 'the attempt is past its timeout%'}, "failing|$t2|t");
-$expected{waits} = 'ZklockJobFailing';
+$expected{waits} = 'ZklockJobFailing ZklockJobNotCalled';
 
 $node_a->append_conf('postgresql.conf', q{zklock.session_timeout = 'soon'});
 $node_a->reload;

@@ -1,0 +1,84 @@
+/*-------------------------------------------------------------------------
+ *
+ * guards.c
+ *	  Check that no write can pass a guard of this database.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "backend/check/check.h"
+
+/* The query of doc/examples/unguarded.sql, which explains it. Test 643 compares the results of both. */
+static const char unguarded[] =
+"WITH RECURSIVE guard AS ( "
+"SELECT t.* FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid "
+"WHERE p.proname = 'zk_fence_guard' OR p.prosrc ~* 'zk_fence_require' "
+"), below (guarded, member) AS ( "
+"SELECT tgrelid, tgrelid FROM guard "
+"UNION "
+"SELECT guarded, inhrelid FROM below JOIN pg_inherits ON inhparent = member "
+"), above (member, named) AS ( "
+"SELECT member, member FROM below "
+"UNION "
+"SELECT member, inhparent FROM above JOIN pg_inherits ON inhrelid = named "
+") "
+"SELECT named::regclass AS unguarded, guarded::regclass AS guarded, g.tgname "
+"FROM guard g "
+"JOIN below ON guarded = g.tgrelid "
+"JOIN above USING (member) "
+"JOIN pg_class m ON m.oid = member "
+"JOIN pg_class n ON n.oid = named "
+"JOIN (VALUES ('INSERT', 4), ('DELETE', 8), ('UPDATE', 16), ('TRUNCATE', 32)) e (event, flag) "
+"ON g.tgtype & flag <> 0 "
+"WHERE (m.relkind <> 'p' OR NOT EXISTS (SELECT FROM pg_inherits WHERE inhparent = member)) "
+"AND (event <> 'INSERT' OR named = member OR n.relkind = 'p') "
+"AND NOT EXISTS ( "
+"SELECT FROM pg_trigger o "
+"WHERE o.tgrelid IN (named, member, guarded) AND o.tgfoid = g.tgfoid AND o.tgargs = g.tgargs "
+"AND o.tgtype & flag <> 0 "
+"AND CASE WHEN event = 'TRUNCATE' THEN (o.tgrelid, named) IN (TABLE above) "
+"WHEN o.tgtype & 1 = 1 THEN o.tgrelid = member ELSE o.tgrelid = named END "
+"AND o.tgenabled IN ('A', CASE g.tgenabled WHEN 'D' THEN 'O' ELSE g.tgenabled END) "
+"AND (o.tgqual IS NULL OR substring(pg_get_triggerdef(o.oid), ' WHEN .*') "
+"= substring(pg_get_triggerdef(g.oid), ' WHEN .*')) "
+"AND (event <> 'UPDATE' OR o.tgattr = '' OR (g.tgattr <> '' AND NOT EXISTS ( "
+"SELECT attname FROM pg_attribute WHERE attrelid = g.tgrelid AND attnum = ANY (g.tgattr) "
+"EXCEPT "
+"SELECT attname FROM pg_attribute WHERE attrelid = o.tgrelid AND attnum = ANY (o.tgattr))))) "
+"UNION "
+"SELECT tgrelid::regclass, tgrelid::regclass, tgname FROM guard JOIN pg_class c ON c.oid = tgrelid "
+"WHERE tgenabled = 'D' OR (relkind = 'p' AND tgtype & 16 <> 0 AND coalesce(tgoldtable, tgnewtable) IS NOT NULL) "
+"ORDER BY 1, 2, 3 ";
+
+void
+zkl_check_guards(ZklCheck *check)
+{
+	int			nrows = zkl_check_query(psprintf("SELECT unguarded, guarded, quote_ident(u.tgname), tgenabled = 'D', unguarded = guarded AND tgtype & 1 = 0 AND coalesce(tgoldtable, tgnewtable) IS NOT NULL "
+												 "FROM (%s) u JOIN pg_trigger t ON (t.tgrelid, t.tgname) = (guarded, u.tgname) "
+												 "WHERE tgenabled <> 'D' OR unguarded = guarded ORDER BY 4 DESC, 1, 2, 3", unguarded));
+
+	for (int row = 0; row < Min(nrows, ZKL_CHECK_MAX_ROWS); row++)
+	{
+		char	   *subject = psprintf("table %s", zkl_check_value(row, 0));
+		char	   *guard = psprintf("%s of %s", zkl_check_value(row, 2), zkl_check_value(row, 1));
+
+		if (zkl_check_value(row, 3)[0] == 't')
+			zkl_check_report(check, ZKL_CHECK_WARNING, subject, psprintf("The guard %s is disabled.", guard),
+							 "Enable it with ALTER TABLE ... ENABLE TRIGGER. During maintenance, this can be intended.");
+		else if (zkl_check_value(row, 4)[0] == 't')
+			zkl_check_report(check, ZKL_CHECK_WARNING, subject,
+							 psprintf("The guard %s reads transition tables, which lack the rows that MERGE moves to another partition.", guard),
+							 "Replace it with a row trigger, as in the manual's example tenant_guard.sql.");
+		else
+			zkl_check_report(check, ZKL_CHECK_WARNING, subject, psprintf("A write that names this table does not fire the guard %s.", guard),
+							 "Create the same guard on this table. This can be intended if no other writer has privileges on it.");
+	}
+	if (nrows > ZKL_CHECK_MAX_ROWS)
+		zkl_check_report(check, ZKL_CHECK_WARNING, NULL, psprintf("In all, there are %d ways to pass a guard.", nrows),
+						 "The manual's example unguarded.sql lists them.");
+	else if (nrows == 0)
+		zkl_check_report(check, ZKL_CHECK_OK, NULL, "No guard is disabled, and no write can pass one through another table.", NULL);
+}
