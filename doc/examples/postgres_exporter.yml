@@ -1,14 +1,14 @@
-# Metrics of zklock for Prometheus, as custom queries of postgres_exporter
-# (--extend.query-path, or your exporter's equivalent). A member of pg_monitor may run them.
+# Metrics of zklock for Prometheus, as custom queries of postgres_exporter. A member of pg_monitor may run them.
 #
 # Connect to a database that has the extension. The role's search_path must include the extension's
-# schema. Debian's instructions for the exporter leave it out, so run:
+# schema, here public or zk:
 #
 #   GRANT pg_monitor TO prometheus;
-#   ALTER ROLE prometheus SET search_path = prometheus, pg_catalog, public;
+#   ALTER ROLE prometheus SET search_path = prometheus, pg_catalog, public, zk;
 #
 # On Debian, put --extend.query-path into ARGS in /etc/default/prometheus-postgres-exporter. Then
-# check that the exporter's /metrics has zklock_session_connected.
+# check that the exporter's /metrics has zklock_session_connected. The exporter marks that flag as
+# deprecated; version 0.17 accepts it with a warning. Another SQL exporter can run the same queries.
 
 zklock_session:
   query: |
@@ -84,6 +84,17 @@ zklock_job:
     - name: {usage: LABEL, description: "Name of the job"}
     - state: {usage: LABEL, description: "paused, failing, overdue, running, idle"}
     - info: {usage: GAUGE, description: "1 for the current state"}
+
+# The calls of each job on this server. A standby runs no jobs.
+zklock_job_call:
+  query: |
+    SELECT name, current_setting('zklock.server_name') AS server_name,
+           extract(epoch FROM now() - coalesce(last_called_at, 'epoch')) AS age_seconds
+    FROM zk_jobs WHERE state <> 'paused' AND NOT pg_is_in_recovery()
+  metrics:
+    - name: {usage: LABEL, description: "Name of the job"}
+    - server_name: {usage: LABEL, description: "zklock.server_name"}
+    - age_seconds: {usage: GAUGE, description: "Time since this server's latest call; since 1970 if it has made none since its start"}
 
 # The latest error of each job, with or without a stored schedule. Those of paused jobs are expected.
 zklock_job_error:

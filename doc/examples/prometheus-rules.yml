@@ -67,6 +67,14 @@ groups:
         annotations:
           summary: "A tick of job {{ $labels.name }} is more than ten minutes late"
           description: "Check running_tick and last_error in zk_jobs, and that the servers call the job."
+      - alert: ZklockJobNotCalled
+        # Silence this for a job that only some servers call. The delay also covers a start and a promotion.
+        expr: zklock_job_call_age_seconds > 360
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.server_name }} does not call job {{ $labels.name }}, and cannot take it over"
+          description: "Read the scheduler's log on that server, such as cron.job_run_details."
       - alert: ZklockJobErrors
         # One error ages out before this fires. A failing job has its own alert.
         expr: min by (name) (zklock_job_error_age_seconds) < 600 unless on (name) zklock_job_info{state="failing"}

@@ -40,6 +40,9 @@ tests:
       - {series: 'zklock_job_error_age_seconds{name="billing"}', values: '7200+60x60'}
       - {series: 'zklock_job_error_target_behind{name="billing"}', values: '1x60'}
       - {series: 'zklock_session_trouble{server_name="a"}', values: '0x57 1x3'}
+      # A call every five minutes, and a server that was started or promoted nine minutes ago.
+      - {series: 'zklock_job_call_age_seconds{name="weekly", server_name="a"}', values: '300x60'}
+      - {series: 'zklock_job_call_age_seconds{name="weekly", server_name="b"}', values: '_x51 1800000000x9'}
     promql_expr_test:
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 1h, exp_samples: []}
 
@@ -67,6 +70,7 @@ tests:
       - {series: 'zklock_job_error_age_seconds{name="export"}', values: '100x60'}
       - {series: 'zklock_job_error_age_seconds{name="billing"}', values: '_x20 0+60x40'}
       - {series: 'zklock_job_error_target_behind{name="billing"}', values: '_x20 1x40'}
+      - {series: 'zklock_job_call_age_seconds{name="export", server_name="b"}', values: '0+60x60'}
       - {series: 'zklock_jobs_tick_age_seconds{name="early"}', values: '-90000+60x60'}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -80,6 +84,7 @@ tests:
           - {labels: '{alertname="ZklockJobFailing"}', value: 1}
           - {labels: '{alertname="ZklockJobOverdue"}', value: 1}
           - {labels: '{alertname="ZklockJobMissing"}', value: 1}
+          - {labels: '{alertname="ZklockJobNotCalled"}', value: 1}
           - {labels: '{alertname="ZklockTickOld"}', value: 2}
           - {labels: '{alertname="ZklockFull"}', value: 1}
           - {labels: '{alertname="ZklockTrouble"}', value: 1}

@@ -1,6 +1,6 @@
 # Step 3 of doc/scheduled-jobs.md, with its two files: real pg_cron on two servers runs the job
 # as an ordinary role, which logs in to the target with a password. One server starts jobs through
-# libpq, and the other in background workers.
+# libpq, and the other in background workers and in an application's database.
 
 use strict;
 use warnings;
@@ -22,9 +22,10 @@ my %block = named_blocks("$doc/scheduled-jobs.md");
 # Run a file with the command in its header.
 sub run_example
 {
-	my ($node, $file, $host, $port) = @_;
+	my ($node, $file, $host, $port, $database) = @_;
 	my ($command) = slurp_file("$doc/examples/$file") =~ /^--   (psql .*)/m;
 	$command =~ s/ledger\.example(.*)5432/$host$1$port/;
+	$command =~ s/postgres$/$database/ if defined $database;
 	local @ENV{qw(PGHOST PGPORT)} = ($node->host, $node->port);
 	return command_ok([ 'sh', '-ec', "cd '$doc/examples'\n$command" ], $node->name . ': the file runs');
 }
@@ -58,10 +59,12 @@ shared_preload_libraries = 'zklock, pg_cron'
 cron.host = '$host'
 cron.use_background_workers = @{[ $name eq 'b' ? 'on' : 'off' ]}
 END
-	run_example($servers[-1], 'job_server.sql', $host, $port);
+	sql($servers[-1], 'CREATE DATABASE app') if $name eq 'b';
+	run_example($servers[-1], 'job_server.sql', $host, $port, $name eq 'b' ? 'app' : 'postgres') foreach 1, 2;
+	is(sql($servers[-1], 'SELECT count(*) FROM cron.job'), 2, 'a second run adds no entry');
 	sql($servers[-1], q{UPDATE cron.job SET active = false WHERE jobname = 'purge'});
 }
-is(sql($servers[0], 'SELECT state FROM zk_jobs'), 'idle', 'the new job is not overdue');
+is(sql($servers[0], 'SET ROLE billing; SELECT state FROM zk_jobs'), 'idle', 'its role sees that the new job is not overdue');
 # Open the last three nights.
 sql($servers[0], q{SELECT zk_job_skip('billing/nightly', '-infinity')});
 
@@ -90,12 +93,14 @@ is($amounts, '{10.00}', 'from the orders of that day');
 is(in_target(q{SELECT (tick AT TIME ZONE 'Europe/Berlin')::date = (SELECT max(day) + 1 FROM entry) FROM zk_fence_remote}), 't', 'the target shows the last tick');
 like(sql($_, $block{state} . 'SELECT last_caller FROM zk_jobs'), qr{\Aidle\|[^|]+\|[^|]+\|\n[ab]\z}, 'zk_jobs shows the job on ' . $_->name) foreach @servers;
 like(slurp_file($ledger->logfile), qr/identity="billing" method=scram-sha-256/, 'billing has logged in with its password');
+is(sql($servers[$_], q{SELECT string_agg(subject || ': ' || detail, ' ') FROM zk_check() WHERE status <> 'ok' AND subject ~ '^(job|server)'}, $_ ? 'app' : 'postgres'),
+	'', 'zk_check finds no problem with the job on ' . $servers[$_]->name) foreach 0, 1;
 
 # The recipes of doc/operations.md and doc/troubleshooting.md. The first host of the target is down.
 my %recipe = map { slurp_file("$doc/$_.md") =~ /^```sql ([\w-]+)\n(.*?)^```$/msg } qw(operations troubleshooting);
 my $down = PostgreSQL::Test::Utils::tempdir_short();
-sql($_, $recipe{'target-hosts'} =~ s/ledger1\.example,ledger2\.example/$down,$host/r . 'UPDATE cron.job SET active = false')
-  foreach @servers;
+sql($_, 'UPDATE cron.job SET active = false') foreach @servers;
+sql($servers[0], $recipe{'target-hosts'} =~ s/ledger1\.example,ledger2\.example/$down,$host/r);
 my ($call) = slurp_file("$doc/examples/job_server.sql") =~ /(CALL zk_job_run_due.*) \$\$/;
 my $entries = in_target('SELECT * FROM entry ORDER BY day');
 my ($last, $before) = split /\|/, in_target('SELECT max(day), max(day) - 1 FROM entry');
