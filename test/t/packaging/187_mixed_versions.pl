@@ -141,6 +141,9 @@ foreach my $release (@ZkRelease::RELEASES)
 		check_deadlock($name, @session{@$pair}, $early ? '55P03' : '40P01');
 	}
 
+	is(sql($new, "SELECT session, version FROM zk_cluster_servers() WHERE server = '$release'"),
+		sql($old, 'SELECT session_id FROM zk_session') . '|' . (ZkRelease::version_of($release) ge '1.7' ? ZkRelease::version_of($release) : ''),
+		"$release: zk_cluster_servers lists it");
 	check_run($release, $old);
 	if (on_etcd())
 	{

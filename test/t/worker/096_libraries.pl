@@ -148,6 +148,16 @@ END
 	ok(defined poll_until(sub { trouble($other) =~ m{only zklock_etcd is installed: .*zklock\.hosts = 'etcd://\Q$hosts\E'} }),
 		'only the other library: zk_session gives the line for it') or diag trouble($other);
 
+	# No library can connect to the default address.
+	my $unset = PostgreSQL::Test::Cluster->new('unset', install_path => $prefix);
+	$unset->init;
+	$unset->append_conf('postgresql.conf', "shared_preload_libraries = 'zklock'");
+	$unset->start;
+	sql($unset, 'CREATE EXTENSION zklock');
+	ok(defined poll_until(sub { trouble($unset) =~ m{zklock\.hosts = 'etcd://HOST:2379' \(zklock\.hosts is not set\)$} }),
+		'without zklock.hosts: zk_session says so, and suggests the port of etcd') or diag trouble($unset);
+	$unset->stop;
+
 	# of another version: as when the files are replaced below a server that runs
 	my $pg_config = $ENV{PGCONFIG} || 'pg_config';
 	chomp(my $include = `$pg_config --includedir-server`);
