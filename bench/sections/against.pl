@@ -8,6 +8,7 @@ use warnings;
 use BenchCost;
 use BenchFenced qw(fenced_forms start_fenced run_fenced);
 use BenchInstructions qw(count_instructions statement_names);
+use BenchJobs qw(schedule_idle_jobs idle_call);
 use BenchMeasure;
 use BenchPage;
 use BenchRuns;
@@ -36,9 +37,21 @@ sub measure_against
 		$cycles->('many', '64 backends, separate locks', 'own', 64, 'rate');
 		$cycles->('handover', '64 waiters on one lock', 'one', 65, 'rate');
 		measure_transactions(@servers) if $is_wanted->('commit') && $coordinator == ensemble($coordinators[0], 1);
+		compare_idle_call($product, @servers) if $is_wanted->('jobs');
 		$_->stop foreach @servers;
 		compare_fenced($coordinator, $bin) if $is_wanted->('fenced');
 	}
+	return;
+}
+
+# The servers share the coordinator, and so the jobs. Stored schedules need version 1.2.
+sub compare_idle_call
+{
+	my ($product, @servers) = @_;
+	return if $servers[1]->query(q{SELECT to_regproc('zk_job_run_due')}) eq '';
+	schedule_idle_jobs($_, 10) foreach @servers;
+	my $what = "a call with nothing due, $product";
+	compare($what, both($what, sub { return with_costs($_[0], script => idle_call(), clients => 1, seconds => $_[1]) }, @servers), qw(median cpu_backends));
 	return;
 }
 

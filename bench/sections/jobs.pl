@@ -1,4 +1,4 @@
-# jobs - the time of zk_jobs for 100 and for 1,000 jobs, and for overdue ones
+# jobs - the time of zk_jobs, of zk_check() and of a call with nothing due, for few and for many jobs
 #
 # Copyright (c) 2026, zklock developers
 
@@ -7,6 +7,7 @@ use warnings;
 
 use Time::HiRes qw(time);
 
+use BenchJobs qw(schedule_idle_jobs idle_call);
 use BenchMeasure;
 use BenchPage;
 use BenchRuns;
@@ -47,6 +48,32 @@ END
 	return time_listing($server, $count, 'true');
 }
 
+# Returns the milliseconds of an idle call and of zk_check().
+sub time_calls
+{
+	my ($server, $seconds) = @_;
+	my $start = time;
+	$server->query('SELECT count(*) FROM zk_check()');
+	my $check = 1000 * (time - $start);
+	return { check => $check, idle => $server->pgbench_start(script => idle_call(), clients => 1, seconds => $seconds)->finish->{median} };
+}
+
+# Each server has a coordinator root of its own.
+sub measure_calls
+{
+	my ($kind) = @_;
+	my ($few, $many) = map { BenchServer->new('a', coordinator => ensemble($kind, 1), conf => "zklock.root = '/jobs$_'") } 10, 10_000;
+	schedule_idle_jobs($few, 10);
+	schedule_idle_jobs($many, 10_000);
+	my $r = take_turns($runs, many => sub { return time_calls($many, @_) }, few => sub { return time_calls($few, @_) });
+	$_->stop foreach $few, $many;
+	figure("$kind: a call with nothing due among 10,000 jobs, compared with 10",
+		us($r->{many}{idle}) . ', with 10 ' . us($r->{few}{idle}), [ ratios($r, 'many', 'few', 'idle') ]);
+	figure("$kind: `zk_check()` with 10,000 jobs, compared with 10",
+		sprintf('%.0f ms, with 10 %.0f ms', $r->{many}{check}, $r->{few}{check}), [ ratios($r, 'many', 'few', 'check') ]);
+	return;
+}
+
 sub section_jobs
 {
 	foreach my $kind (@coordinators)
@@ -67,6 +94,7 @@ sub section_jobs
 			sprintf('%.1f ms, a tenth %.1f ms', $r->{large}{ms}, $r->{small}{ms}), [ ratios($r, 'large', 'small', 'ms') ]);
 		figure("$kind: `zk_jobs` with 1,000 overdue jobs, compared with paused ones",
 			sprintf('%.1f ms, paused %.1f ms', $late->{overdue}{ms}, $late->{paused}{ms}), [ ratios($late, 'overdue', 'paused', 'ms') ]);
+		measure_calls($kind);
 	}
 	return;
 }
