@@ -50,8 +50,9 @@ my %block;
 $block{$1} = $2 while $text =~ /^```sql ([\w-]+)\n(.*?)^```$/msg;
 my (undef, @more) = split /\n\n/, slurp_file("$doc/examples/monitoring.sql");
 $block{$_} = shift @more foreach qw(long-holders idle-holders rates budgets target-jobs);
-is(keys(%block) + @more, 8, 'the queries of doc/monitoring.md and monitoring.sql');
+is(keys(%block) + @more, 9, 'the queries of doc/monitoring.md and monitoring.sql');
 my %expected = (
+	check => qr/\Ajob "backup"\|error\|The job is failing: a: disk full\|.*^session\|ok\|/ms,
 	health => qr/^b\|connected\|127\.0\.0\.1:\d+\|00:00:0[1-9]/,
 	blockers => qr/^\d+\|billing\/nightly\|[0-9:.]+\|a\|\d+\|\w+\|nightly\|[0-9:.]+\|SELECT public\.zk_lock_break\('billing\/nightly'::pg_catalog\.text, '5 s'::pg_catalog\.interval\);$/,
 	jobs => qr/^backup\|failing\|\|a\|1\|a: disk full$/,
@@ -67,7 +68,7 @@ like(run($block{$_}), $expected{$_} // qr/^$/, "doc/monitoring.md: $_") foreach 
 # YAML of a simple kind: a query is what is indented below "query: |"
 my $exporter = join "\n", map { slurp_file("$doc/examples/postgres_exporter$_.yml") } '', '_target';
 my @queries = $exporter =~ /^(\w+):\n  query: \|\n((?:    .*\n)+)  metrics:\n((?:    - .*\n)+)/mg;
-is(scalar @queries, 8 * 3, 'postgres_exporter: eight queries');
+is(scalar @queries, 9 * 3, 'postgres_exporter: nine queries');
 while (my ($name, $query, $metrics) = splice @queries, 0, 3)
 {
 	my @columns = $metrics =~ /^    - (\w+): \{usage: (?:LABEL|GAUGE|COUNTER), /mg;
