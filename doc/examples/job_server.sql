@@ -4,7 +4,7 @@
 --
 --   psql -v target_host=ledger.example -v target_port=5432 -f job_server.sql postgres
 --
--- The file keeps what exists already, so you can run it again, also with another host.
+-- You can run it again. That replaces the host, the procedure and the entries of pg_cron, and keeps the schedule.
 -- A standby receives all this by replication, and runs no jobs until it is promoted.
 
 \set ON_ERROR_STOP on
@@ -50,9 +50,10 @@ END $$;
 
 RESET ROLE;
 
--- The coordinator stores this for all servers. On the others, the same call changes nothing.
+-- The coordinator stores this for all servers. A new server must not undo a later change.
 SELECT zk_job_schedule('billing/nightly', '0 2 * * *', 'Europe/Berlin',
-	mode => 'target', max_delay => '3 days', timeout => '2 h');
+	mode => 'target', max_delay => '3 days', timeout => '2 h')
+WHERE NOT EXISTS (SELECT FROM zk_jobs WHERE name = 'billing/nightly' AND schedule IS NOT NULL);
 
 SELECT current_database() AS job_database, current_setting('cron.database_name') AS cron_database \gset
 COMMIT;

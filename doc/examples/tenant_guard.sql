@@ -1,6 +1,7 @@
 -- tenant_guard.sql - the lock 'tenant/' || tenant guards that tenant's rows in the table orders.
 --
 -- Run this as a role with the level "fence". Replace "public" if zklock is in another schema.
+-- The text of a date or time depends on the writer's settings, so format such a key with to_char().
 -- doc/fencing.md explains the example.
 
 -- Keep STABLE. Without it, zklock cannot see that a write has missed the previous holder's rows.

@@ -65,6 +65,11 @@ END
 	sql($servers[-1], q{UPDATE cron.job SET active = false WHERE jobname = 'purge'});
 }
 is(sql($servers[0], 'SET ROLE billing; SELECT state FROM zk_jobs'), 'idle', 'its role sees that the new job is not overdue');
+my $change = q{SELECT zk_job_schedule('billing/nightly', '0 2 * * *', 'Europe/Berlin', 'target', '3 days', '6 h')};
+sql($servers[0], $change);
+run_example($servers[0], 'job_server.sql', $host, $port, 'postgres');
+sql($servers[0], q{UPDATE cron.job SET active = false WHERE jobname = 'purge'});
+is(sql($servers[0], 'SELECT timeout FROM zk_jobs'), '06:00:00', 'another run keeps a changed schedule');
 # Open the last three nights.
 sql($servers[0], q{SELECT zk_job_skip('billing/nightly', '-infinity')});
 

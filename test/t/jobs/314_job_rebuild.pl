@@ -34,19 +34,23 @@ $node->append_conf('postgresql.conf', "zklock.root = '/rebuilt'");
 $node->restart;
 wait_for_lease($node);
 is(sql($node, $settings), '', 'another root has no jobs');
-like(answer($node, $block{'save-jobs'}), qr/WARNING.*saved_jobs is unchanged/, 'a scheduled save keeps the copy');
+like(answer($node, $block{'save-jobs'}), qr/WARNING.*not scheduled: half, later, new, paused, skipped$/m, 'a scheduled save keeps the copy');
+sql($node, q{SELECT zk_job_schedule('first again', '@yearly')});
+like(answer($node, $block{'save-jobs'}), qr/WARNING.*not scheduled: half, later, new, paused, skipped$/m, 'also after a program has scheduled a job again');
+sql($node, q{SELECT zk_job_unschedule('first again'); DELETE FROM saved_jobs WHERE name = 'first again'});
 sql($node, $block{'restore-jobs'});
 is(sql($node, $settings), $before, 'they are restored there');
 
-sql($node, 'ALTER TABLE saved_jobs DROP retry_delay, DROP max_attempts;' . $block{'restore-jobs'});
+sql($node, 'ALTER TABLE saved_jobs DROP retry_delay, DROP max_attempts, DROP last_called_at;' . $block{'restore-jobs'});
 is(sql($node, $settings), $before =~ s/00:01:30\|4/|/r, 'so is a table that version 1.2 has saved');
 
 sql($node, run_due($_, "INSERT INTO ran VALUES ('$_', \$1)")) foreach qw(half later new paused skipped);
 is(sql($node, 'SELECT * FROM ran ORDER BY 1, 2'), "half|$t1\nhalf|$t2\nnew|$t0\nnew|$t1\nnew|$t2\nskipped|$t2", 'exactly the open ticks run');
 
 sql($node, q{SELECT zk_job_unschedule('later')});
-like(answer($node, $block{'save-jobs'}), qr/WARNING.*remain only in saved_jobs_before: later$/m, 'a save names the jobs that are gone');
-is(answer($node, $block{'save-jobs'} . 'SELECT (SELECT count(*) FROM saved_jobs), count(*) FROM saved_jobs_before'), '4|5', 'and the next one keeps the old copy');
+like(answer($node, $block{'save-jobs'}), qr/WARNING.*not scheduled: later$/m, "save $_ names a job that is gone") foreach 1, 2;
+is(sql($node, 'SELECT count(*), count(last_called_at) FROM saved_jobs'), '5|4', 'and keeps its row beside the current ones, also from an older table');
+is(answer($node, q{DELETE FROM saved_jobs WHERE name = 'later';} . $block{'save-jobs'}), '', 'until that is deleted');
 
 $node->stop;
 done_testing();
