@@ -14,6 +14,7 @@
 #include "miscadmin.h"
 #include "parser/analyze.h"
 #include "parser/parse_param.h"
+#include "utils/guc.h"
 #include "utils/resowner.h"
 #include "utils/snapmgr.h"
 
@@ -31,7 +32,7 @@ replace_literals(Node *node, void *context)
 	return raw_expression_tree_walker(node, replace_literals, context);
 }
 
-/* Raises the error of the statement's parse analysis. That refuses a subquery before it locks any table. */
+/* Raises the error of the statement's parse analysis. That refuses a subquery, but locks the table of a row type. */
 static void
 analyze(const ZklCommand *command)
 {
@@ -42,9 +43,14 @@ analyze(const ZklCommand *command)
 	(void) replace_literals((Node *) call->funccall->args, NULL);
 	state->p_sourcetext = command->source;
 	setup_parse_fixed_parameters(state, &tick_type, 1);
+	(void) NewGUCNestLevel();
+	(void) set_config_option("lock_timeout", "100ms", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
 	PushActiveSnapshot(GetTransactionSnapshot());
 	(void) transformStmt(state, (Node *) call);
 	PopActiveSnapshot();
+
+	/* The timeout can fire just after the lock was granted. */
+	CHECK_FOR_INTERRUPTS();
 }
 
 /* Returns the error of the look-up, or NULL. Only a cancel is thrown again. */
@@ -89,5 +95,5 @@ zkl_command_find_fault(const ZklCommand *command)
 	if (error == NULL)
 		return NULL;
 	return error->sqlerrcode == ERRCODE_UNDEFINED_FUNCTION || error->sqlerrcode == ERRCODE_AMBIGUOUS_FUNCTION ||
-		error->sqlerrcode == ERRCODE_WRONG_OBJECT_TYPE || error->sqlerrcode == ERRCODE_UNDEFINED_SCHEMA ? error->message : NULL;
+		error->sqlerrcode == ERRCODE_WRONG_OBJECT_TYPE || error->sqlerrcode == ERRCODE_INVALID_SCHEMA_NAME ? error->message : NULL;
 }

@@ -76,6 +76,12 @@ is(answer($node, 'SET exit_on_error = on; SET ROLE batch;' . run_due(new_job(), 
   q{CREATE PROCEDURE later() LANGUAGE sql AS ''; CALL later()}, 'SELECT missing()';
 is(sql($node, 'SELECT is_called FROM calls'), 'f', 'nothing was evaluated');
 
+sql($node, q{CREATE TABLE item (id int); CREATE PROCEDURE takes_row(item) LANGUAGE sql AS ''});
+my $locker = ZkTest::Session->new($node);
+$locker->query('BEGIN; LOCK item');
+is(answer($node, run_due(new_job(), 'CALL takes_row(ROW(1))')), 'not due|', 'the look-up does not wait for a locked table');
+$locker->quit;
+
 my $typo = new_job();
 is(join(' ', map { scalar(() = answer($_, run_due($typo, 'CALL reprot()')) =~ /WARNING/g) } $node, $node, $other), '1 0 1', 'a server warns once, whatever the session');
 my $own_schedule = q{CALL zk_job_run('NAME', 'CALL reprot()', '1 year', '2999-01-01', 'UTC')};
