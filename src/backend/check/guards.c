@@ -53,28 +53,38 @@ static const char unguarded[] =
 "WHERE tgenabled = 'D' OR (relkind = 'p' AND tgtype & 16 <> 0 AND coalesce(tgoldtable, tgnewtable) IS NOT NULL) "
 "ORDER BY 1, 2, 3 ";
 
+/* A guard with ENABLE REPLICA, on a table that has no other for ordinary writes. */
+static const char only_for_replicas[] =
+"SELECT tgrelid::regclass, tgrelid::regclass, tgname FROM pg_trigger t JOIN pg_proc p ON p.oid = tgfoid "
+"WHERE tgenabled = 'R' AND (proname = 'zk_fence_guard' OR prosrc ~* 'zk_fence_require') AND NOT EXISTS ( "
+"SELECT FROM pg_trigger WHERE (tgrelid, tgfoid) = (t.tgrelid, t.tgfoid) AND tgenabled IN ('O', 'A') AND tgtype & t.tgtype & 28 <> 0)";
+
 void
 zkl_check_guards(ZklCheck *check)
 {
-	int			nrows = zkl_check_query(psprintf("SELECT unguarded, guarded, quote_ident(u.tgname), tgenabled = 'D', unguarded = guarded AND tgtype & 1 = 0 AND coalesce(tgoldtable, tgnewtable) IS NOT NULL "
-												 "FROM (%s) u JOIN pg_trigger t ON (t.tgrelid, t.tgname) = (guarded, u.tgname) "
-												 "WHERE tgenabled <> 'D' OR unguarded = guarded ORDER BY 4 DESC, 1, 2, 3", unguarded));
+	int			nrows = zkl_check_query(psprintf("SELECT unguarded, guarded, quote_ident(u.tgname), CASE WHEN unguarded = guarded THEN tgenabled ELSE 'O' END, "
+												 "unguarded = guarded AND tgtype & 1 = 0 AND coalesce(tgoldtable, tgnewtable) IS NOT NULL "
+												 "FROM ((%s) UNION %s) u JOIN pg_trigger t ON (t.tgrelid, t.tgname) = (guarded, u.tgname) "
+												 "WHERE tgenabled <> 'D' OR unguarded = guarded ORDER BY tgenabled <> 'D', 1, 2, 3", unguarded, only_for_replicas));
 
 	for (int row = 0; row < Min(nrows, ZKL_CHECK_MAX_ROWS); row++)
 	{
 		char	   *subject = psprintf("table %s", zkl_check_value(row, 0));
 		char	   *guard = psprintf("%s of %s", zkl_check_value(row, 2), zkl_check_value(row, 1));
 
-		if (zkl_check_value(row, 3)[0] == 't')
+		if (zkl_check_value(row, 3)[0] == 'D')
 			zkl_check_report(check, ZKL_CHECK_WARNING, subject, psprintf("The guard %s is disabled.", guard),
 							 "Enable it with ALTER TABLE ... ENABLE TRIGGER. During maintenance, this can be intended.");
+		else if (zkl_check_value(row, 3)[0] == 'R')
+			zkl_check_report(check, ZKL_CHECK_WARNING, subject, psprintf("The guard %s fires only for replication.", guard),
+							 "Use ENABLE ALWAYS TRIGGER to cover ordinary writes too. On a subscriber, this can be intended.");
 		else if (zkl_check_value(row, 4)[0] == 't')
 			zkl_check_report(check, ZKL_CHECK_WARNING, subject,
 							 psprintf("The guard %s reads transition tables, which lack the rows that MERGE moves to another partition.", guard),
 							 "Replace it with a row trigger, as in the manual's example tenant_guard.sql.");
 		else
 			zkl_check_report(check, ZKL_CHECK_WARNING, subject, psprintf("A write that names this table does not fire the guard %s.", guard),
-							 "Create the same guard on this table. This can be intended if no other writer has privileges on it.");
+							 "Create or enable the same guard on this table and its partitions. This can be intended if no other writer has privileges on it.");
 	}
 	if (nrows > ZKL_CHECK_MAX_ROWS)
 		zkl_check_report(check, ZKL_CHECK_WARNING, NULL, psprintf("In all, there are %d ways to pass a guard.", nrows),

@@ -9,6 +9,8 @@
  */
 #include "postgres.h"
 
+#include "utils/guc.h"
+
 #include "backend/check/check.h"
 #include "backend/guard/guard.h"
 #include "backend/latch.h"
@@ -38,7 +40,10 @@ shown(const char *utf8)
 void
 zkl_check_library(ZklCheck *check)
 {
-	if (zkl_shared == NULL)
+	if (zkl_shared == NULL && GetConfigOption("zklock.hosts", true, false) != NULL)
+		zkl_check_report(check, ZKL_CHECK_WARNING, NULL, "This server sets zklock.hosts, but does not preload zklock. It cannot acquire locks or run jobs.",
+						 "Add zklock to shared_preload_libraries, and restart. For a target, this can be intended.");
+	else if (zkl_shared == NULL)
 		zkl_check_report(check, ZKL_CHECK_OK, NULL, "This server does not preload zklock. It can check tokens, but cannot acquire locks.",
 						 "That suffices for a target. To acquire locks here, add zklock to shared_preload_libraries, and restart.");
 	else if (zkl_guard_is_first())
@@ -120,7 +125,8 @@ zkl_check_version(ZklCheck *check)
 	if (!zkl_text_read(&zkl_shared->version, version))
 	{
 		zkl_check_report(check, ZKL_CHECK_WARNING, NULL, psprintf("%s has not reported its version.", zkl_coordinator_name()),
-						 "Compare it with the manual's recommended versions yourself. This can be intended, if ZooKeeper's command srvr is disabled.");
+						 psprintf("Compare it with the manual's recommended versions yourself.%s",
+								  is_zookeeper() ? " This can be intended, if ZooKeeper's command srvr is disabled." : ""));
 		return;
 	}
 	has_faults = zkl_text_read(&zkl_shared->version_advice, advice);

@@ -309,7 +309,7 @@ zkl_job_schedule(PG_FUNCTION_ARGS)
 		ereport(NOTICE,
 				(errmsg("job \"%s\" no longer has %s", op->job, dropped),
 				 errdetail("An omitted argument of zk_job_schedule gets its default, not its stored value.%s",
-						   record->mode == ZKL_JOB_NO_RETRY ? " The mode \"no retry\" has no retry settings." : "")));
+						   record->mode == ZKL_JOB_NO_RETRY && (old.retry_delay > 0 || old.max_attempts > 0) ? " The mode \"no retry\" has no retry settings." : "")));
 	if (op->change.running != DT_NOBEGIN)
 		ereport(WARNING,
 				(errmsg("job \"%s\" gives up its running tick if that attempt fails", op->job),

@@ -98,6 +98,8 @@ sql($node, q{SELECT count(zk_job_unschedule(name)) FROM zk_jobs WHERE name LIKE 
 # This database
 like(problems($node, 'BEGIN; ALTER TABLE entry DISABLE TRIGGER guard; SAVEPOINT s'),
 	qr/^table public.entry\|warning\|The guard guard of public.entry is disabled/m, 'a disabled guard');
+like(problems($node, 'BEGIN; ALTER TABLE entry ENABLE REPLICA TRIGGER guard'),
+	qr/^table public.entry\|warning\|The guard guard of public.entry fires only for replication/m, 'a guard that ordinary writes pass');
 like(problems($node, 'BEGIN; CREATE TABLE "old entry" () INHERITS (entry)'),
 	qr/^table public."old entry"\|warning\|A write that names this table does not fire the guard guard of public.entry/m, 'a table without the guard');
 like(problems($node, 'BEGIN;' . join '', map { "CREATE TABLE entry$_ () INHERITS (entry);" } 1 .. 12),
@@ -145,6 +147,11 @@ ok(poll_until(sub { problems($node) =~ /\Asession\|error\|This server has no lea
 unlike(sql($node, 'SELECT trouble FROM zk_session'), qr/is not set/, 'which does not call zklock.hosts unset');
 
 restart_with($node, q{shared_preload_libraries = ''});
+like(problems($node), qr/\Alibrary\|warning\|This server sets zklock.hosts, but does not preload[^\n]*\z/, 'a server that lacks only the preloaded library');
+my $file = $node->data_dir . '/postgresql.conf';
+my $of_target = slurp_file($file) =~ s/^zklock\..*//mgr;
+unlink $file;
+restart_with($node, $of_target);
 is(sql($node, q{SELECT string_agg(subject || ' ' || status, ', ') FROM zk_check()}), 'library ok, catalog ok, guards ok', 'a target that does not preload zklock');
 like(answer($node, 'UPDATE entry SET day = 1'), qr/ZK004.*HINT:  This server cannot acquire locks\. .*another server.*zk_fence_check/s, 'whose hint for ZK004 can be followed');
 

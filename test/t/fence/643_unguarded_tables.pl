@@ -61,10 +61,12 @@ sub guard
 # Returns the first column of the list, after these commands. zk_check() has its own copy of the query.
 my ($own_query) = slurp_file('src/backend/check/guards.c') =~ /unguarded\[\] =(.*?");/s;
 is(join('', $own_query =~ /"(.*)"/g) =~ s/\s//gr, $query =~ s/--.*//gr =~ s/[\s;]//gr, 'zk_check() has the same query');
+# Only zk_check() reports a guard that fires only for replication.
+my $verdict = q{SELECT coalesce(max(status), 'ok') FROM zk_check() WHERE subject ~ '^(guards|table )' AND detail !~ 'only for replication'};
 sub listed
 {
 	my ($commands) = @_;
-	my $answer = $session->query("BEGIN; $commands; $query SELECT status FROM zk_check() WHERE subject ~ '^(guards|table )' LIMIT 1; ROLLBACK");
+	my $answer = $session->query("BEGIN; $commands; $query $verdict; ROLLBACK");
 	die $answer if $answer =~ /ERROR/;
 	my @rows = split /\n/, $answer;
 	my $status = pop @rows;
