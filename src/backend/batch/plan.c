@@ -80,23 +80,24 @@ array_literal(const ZklRows *rows, int column)
 	return literal;
 }
 
+/* The result must depend on the calls. PostgreSQL 19 drops an array that is only tested for null. */
 void
 zkl_plan_add_chunk(const ZklSide *side, const ZklRows *rows, int first, int count)
 {
 	StringInfoData sql;
 
 	initStringInfo(&sql);
-	appendStringInfoString(&sql, "SELECT ARRAY[");
+	appendStringInfoString(&sql, "SELECT pg_catalog.cardinality(ARRAY[");
 	for (int i = 0; i < count; i++)
 	{
 		char	   *literal = array_literal(rows, first + i);
 
-		appendStringInfo(&sql, "%spg_catalog.set_config('zk_batch.column%d', ", i > 0 ? ", " : "", i);
+		appendStringInfo(&sql, "%spg_catalog.octet_length(pg_catalog.set_config('zk_batch.column%d', ", i > 0 ? ", " : "", i);
 		appendStringInfoString(&sql, literal);
-		appendStringInfoString(&sql, ", true) IS NULL");
+		appendStringInfoString(&sql, ", true))");
 		pfree(literal);
 	}
-	appendStringInfoString(&sql, "] IS NULL");
+	appendStringInfoString(&sql, "])");
 	(void) zkl_link_add(side->link, 1, sql.data);
 }
 

@@ -77,7 +77,7 @@ zkl_side_begin(const ZklSide *side)
 {
 	zkl_link_begin(side->link);
 	(void) zkl_link_add(side->link, 1,
-						"SELECT ARRAY["
+						"SELECT pg_catalog.cardinality(ARRAY["
 						SET_LOCAL("zk_batch.zone", CURRENT("TimeZone")) ", "
 						SET_LOCAL("zk_batch.path", CURRENT("search_path")) ", "
 						SET_LOCAL("zk_batch.seqscan", CURRENT("enable_seqscan")) ", "
@@ -93,7 +93,7 @@ zkl_side_begin(const ZklSide *side)
 						SET_LOCAL("lock_timeout", "'" LOCK_TIMEOUT "'") ", "
 						SET_LOCAL("idle_in_transaction_session_timeout", "'" CppAsString2(ZKL_STEP_SECONDS) "s'") ", "
 						SET_LOCAL("synchronous_commit", "coalesce(nullif(" CURRENT("synchronous_commit") ", 'off'), 'local')")
-						"] IS NULL");
+						"])");
 	if (side->date_order != NULL)
 		(void) zkl_link_add(side->link, 1, psprintf("SELECT " SET_LOCAL("DateStyle", "'%s'"), side->date_order));
 
