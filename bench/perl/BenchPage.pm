@@ -15,11 +15,11 @@ use BenchMeasure;
 use BenchRuns;
 use BenchServer;
 
-our @EXPORT = qw(tell_users is_conclusive users_table explain figure note beside cost changed number us per_second with_interval before_all how_made wrapped table write_page
+our @EXPORT = qw(tell_users tell_in_grid is_conclusive users_table explain figure note beside cost changed number us per_second with_interval before_all how_made wrapped table write_page
   write_pages regressions);
 
 my %made;
-my (@headings, %told, %header, %explained, @figures, @notes, @beside, @costs, @changes);
+my (@headings, %told, %header, %grid, %explained, @figures, @notes, @beside, @costs, @changes);
 my $regressions = 0;
 
 # How many rows are worse than in the other checkout.
@@ -36,14 +36,33 @@ sub is_conclusive
 	return @$ratios == 1 || $high < 1 || 1 < $low;
 }
 
+sub ratio_text
+{
+	my ($ratios, $unit) = @_;
+	return is_conclusive($ratios) ? with_interval($ratios, $unit // '×')
+	  : sprintf('inconclusive (%s to %s)', map { number($_) } interval(@$ratios));
+}
+
 # tell_users($heading, $what, $zklock, $beside, \@ratios, $unit): a line of the page for users, below
 # this heading. The default unit is ×.
 sub tell_users
 {
 	my ($heading, $what, $zklock, $beside, $ratios, $unit) = @_;
-	my $ratio = is_conclusive($ratios) ? with_interval($ratios, $unit // '×')
-	  : sprintf('inconclusive (%s to %s)', map { number($_) } interval(@$ratios));
-	users_table($heading, '| | zklock | compared with | ratio |', "| $what | $zklock | $beside | $ratio |");
+	users_table($heading, '| | zklock | compared with | ratio |', "| $what | $zklock | $beside | " . ratio_text($ratios, $unit) . ' |');
+	return;
+}
+
+# tell_in_grid($heading, $what, $column, $zklock, \@ratios, $unit): a cell of a table that has a
+# column for each coordinator or variant.
+sub tell_in_grid
+{
+	my ($heading, $what, $column, $zklock, $ratios, $unit) = @_;
+	my $grid = $grid{$heading} //= {};
+	push @{ $grid->{rows} }, $what unless $grid->{cells}{$what};
+	push @{ $grid->{columns} }, $column unless grep { $_ eq $column } @{ $grid->{columns} };
+	$grid->{cells}{$what}{$column} = "$zklock, " . ratio_text($ratios, $unit);
+	users_table($heading, '| | ' . join(' | ', @{ $grid->{columns} }) . ' |');
+	$told{$heading} = [ map { '| ' . join(' | ', $_, map { $_ // '' } @{ $grid->{cells}{$_} }{ @{ $grid->{columns} } }) . ' |' } @{ $grid->{rows} } ];
 	return;
 }
 
@@ -203,12 +222,9 @@ sub write_pages
 
 	write_page('performance.md',
 		"# Performance\n\n",
-		wrapped('zklock is compared with the usual lock client of each coordinator: Apache Curator on ZooKeeper, and on etcd '
-			. '`concurrency.Mutex` of etcd\'s Go client, which this page calls Go\'s Mutex.'),
-		"\n",
-		wrapped('Each ratio is zklock\'s figure divided by the other one. A ratio that is marked "as fast" is the inverse. The range in '
-			. 'parentheses is the confidence interval. If it includes 1, the runs showed no clear difference, and the table says '
-			. '"inconclusive". Each column is a separate median, so a ratio can differ from the quotient of the two figures beside it.'),
+		wrapped('zklock is compared with Apache Curator on ZooKeeper, and with the Mutex of etcd\'s Go client. Each ratio is zklock\'s '
+			. 'figure divided by the other one, or the inverse if it says "as fast". The range is the confidence interval. If it '
+			. 'includes 1, the result is "inconclusive". Each figure and each ratio is a separate median.'),
 		"\n",
 		(map { ("## $_\n\n", table($header{$_}, @{ $told{$_} }), "\n", $explained{$_} ? (wrapped($explained{$_}), "\n") : ()) } @headings),
 		$opt{plots} ? ("## Scaling with the number of connections\n\n", "![latency by number of connections](performance-latency.svg)\n\n",
@@ -220,8 +236,8 @@ sub write_pages
 		"\n",
 		wrapped('The coordinator, a single node with fsync on, shared one machine with PostgreSQL and the clients. Each table is a '
 			  . 'separate measurement, and one figure can differ by 70 % between tables, so compare only within a row. Your times depend '
-			  . "on your network and disks more than the ratios do. $how"
-			  . ($opt{plots} ? ' See [capacity.md](capacity.md) for sizing a coordinator.' : '')))
+			  . "on your network and disks more than the ratios do. $how"))
+
 	  if @headings;
 	return unless $opt{details};
 

@@ -35,27 +35,23 @@ sub section_capacity
 	my @products = map { measure_capacity(ensemble($_, $most_nodes)) } @coordinators;
 	measure_breaking($_) foreach @coordinators;
 	my $row = sub { my ($what, $field) = @_; return "| $what | " . join(' | ', map { $rows{$_}{$field} // '' } @products) . ' |'; };
+	my $estimate = sub {
+		my ($what, $field, $format, @measured) = @_;
+		return "| $what | " . join(' | ', map { defined $_->{$field} ? sprintf("%s ($format)", @$_{ $field, @measured }) : '' } @rows{@products}) . ' |';
+	};
 	write_capacity(\@products,
-		$row->('**An idle server**: CPU time of the leader per second', 'server'),
-		$row->('estimate: one processor of the leader supports', 'servers'),
-		(map {
-			my ($load, $what) = @$_;
-			($row->("**Cycles**, $what", "$load rate"),
-				$row->('CPU time of the leader per cycle', "$load cycle"),
-				$row->('estimate: one processor of the leader supports', "$load cycles"))
-		} [ batched => sprintf '%d connections on each of %d servers', CLIENTS, LOADED ],
-			[ single => sprintf 'one connection on each of %d servers, with pauses', SERVERS ],
-			[ new => 'the same, each with a new name' ]),
-		$row->('database growth per cycle', 'new history'),
-		$row->('estimate: 2 GB with a retention of one hour supports', 'new compacted'),
-		$row->('rate at which the ensemble removes their directories', 'removed'),
-		$row->('**A held lock**: heap of the node, without garbage', 'memory'),
-		$row->('estimate: 1 GB holds', 'held'),
-		$row->(sprintf('**A new waiter** behind %s others: time to find its queue position', number(QUEUE)), 'place'),
-		$row->(sprintf('**Cycles with new names until failure** of one node with %d MB of heap or quota', SMALL), 'broke'),
-		$row->('symptom', 'error'),
-		$row->('state of a lock held throughout, one session timeout later', 'kept'),
-		$row->('estimate: 1 GB is exhausted by', 'lasts'));
+		$estimate->('One processor, with idle servers', 'servers', '%s a second each', 'server'),
+		(map { $estimate->("One processor, with $_->[1]", "$_->[0] cycles", '%s each, at %s', "$_->[0] cycle", "$_->[0] rate") }
+			[ batched => sprintf 'cycles from %d connections on each of %d servers', CLIENTS, LOADED ],
+			[ single => sprintf 'cycles from one connection on each of %d servers, with pauses', SERVERS ],
+			[ new => 'such cycles on new names' ]),
+		$estimate->('2 GB of database, with cycles that are kept for an hour', 'new compacted', '%s each', 'new history'),
+		$estimate->('1 GB of heap', 'held', '%s each', 'memory'),
+		$estimate->('1 GB of heap or quota, until new names exhaust it', 'lasts', '%s with ' . SMALL . ' MB', 'broke'),
+		$row->('The symptom of that', 'error'),
+		$row->('A lock that was held throughout, one session timeout later', 'kept'),
+		$row->("Removal of unused names' directories", 'removed'),
+		$row->(sprintf('Time to join a queue of %s', number(QUEUE)), 'place'));
 	return;
 }
 
@@ -276,8 +272,8 @@ lock's whole queue, such as Curator, reject responses above 1 MB, or about 17,00
 END
 		etcd => <<'END',
 **On etcd**, the first limit is the database size. History grows with each cycle until it is compacted. At 2 GB, or
-`--quota-backend-bytes`, etcd raises an alarm and no new lock can be acquired. The alarm can come late
-([etcd.md](etcd.md)); the table counts cycles until etcd refuses a new session. With a retention of one hour,
+`--quota-backend-bytes`, etcd raises an alarm and no new lock can be acquired; the table counts cycles until it refuses a
+new session. With a retention of one hour,
 the database holds up to two hours of history. A sustained rate above that in the table needs a shorter retention or a larger
 quota, and longer names need more space. The next limit is the disk. A lock's queue is limited to about 100,000 contenders,
 because zklock rejects responses above 64 MB.
@@ -285,15 +281,13 @@ END
 	);
 	write_page('capacity.md',
 		"# Capacity\n\n",
-		wrapped('One coordinator serves many PostgreSQL servers. Its busiest node, the leader, limits the throughput. The table shows '
-			. 'what each server, each held lock and each cycle costs the leader. A cycle is one acquisition and one release of a '
-			. 'lock; cycles were measured at the highest rate of this machine. The last rows show when a node with little memory '
-			. 'fails. Rows that begin with "estimate" are linear extrapolations.'),
+		wrapped('The leader limits the throughput of a coordinator. The table shows how much load it can carry. A *cycle* is one '
+			. 'acquisition and one release of a lock. A figure before parentheses is a linear extrapolation from the measurement in them.'),
 		"\n", table('| | ' . join(' | ', @$products) . ' |', @rows), "\n",
 		wrapped('Plan with the rows for one connection on each server. Many connections of one server cost less, because its worker '
 			. 'batches their requests. Keep half of the leader\'s processor idle: a busy node responds late, which shortens the '
 			. 'servers\' leases. Give a node at least twice the heap that its locks use, to allow for garbage, and give etcd memory '
-			. 'for its database too. One server holds at most `zklock.max_locks` locks.'),
+			. 'for its database too.'),
 		"\n",
 		(map { (wrapped(join ' ', split /\n/, $text{$_}), "\n") } @$products),
 		wrapped(how_made(sprintf 'Each was measured once, the rates for %d s, on %s.', 2 * $seconds,

@@ -22,12 +22,12 @@ sub measure_tenant_rows
 			plain => sub { return write_tenants($server, $form, 'unguarded') });
 		foreach my $verb (qw(INSERT UPDATE))
 		{
-			tell_users($heading, "`$verb`, in " . ($form eq 'file' ? 'a managed target' : 'the extension'), number($r->{fenced}{$verb}) . ' µs',
-				'no guard: ' . number($r->{plain}{$verb}) . ' µs', [ ratios($r, qw(fenced plain), $verb) ]);
+			tell_in_grid($heading, "`$verb`", $form eq 'file' ? 'a managed target' : 'the extension', number($r->{fenced}{$verb}) . ' µs',
+				[ ratios($r, qw(fenced plain), $verb) ]);
 		}
 	}
 	$server->stop;
-	explain($heading, 'The time for each row of a statement that writes ' . number(BenchFenced::TENANT_ROWS) . ' rows of ten tenants. The table has no index.');
+	explain($heading, 'The time for each row of a statement that writes ' . number(BenchFenced::TENANT_ROWS) . ' rows of ten tenants, compared with no guard. The table has no index.');
 	return;
 }
 
@@ -40,15 +40,15 @@ sub section_fenced
 		foreach my $form (fenced_forms())
 		{
 			my ($label, $fenced, $plain) = @$form;
-			$label .= ', on ' . $coordinator->product;
-			stage('fenced', $label);
+			stage('fenced', $label, $coordinator->product);
 			my $r = take_turns($runs, fenced => sub { return run_fenced($servers[0], $fenced, @_) }, plain => sub { return run_fenced($servers[0], $plain, @_) });
-			tell_users($heading, $label, us($r->{fenced}{median}), 'no guard: ' . us($r->{plain}{median}), [ ratios($r, qw(fenced plain median)) ]);
+			tell_in_grid($heading, $label, $coordinator->product, us($r->{fenced}{median}), [ ratios($r, qw(fenced plain median)) ]);
 		}
 		$_->stop foreach @servers;
 	}
 	explain($heading, 'Each transaction acquires the lock, presents its new token, inserts one row and commits, as in [Fencing](fencing.md). '
-		  . 'Without a guard, it acquires the lock too. A run has ' . number(BenchFenced::TRANSACTIONS_PER_SECOND * $seconds) . ' transactions. '
+		  . 'It is compared with one that acquires the lock and has no guard. A run has '
+		  . number(BenchFenced::TRANSACTIONS_PER_SECOND * $seconds) . ' transactions. '
 		  . 'A server with a worker verifies the token of another server, which takes one round trip to the coordinator. '
 		  . 'An application with a second connection sends the same statements as dblink.');
 	measure_tenant_rows();

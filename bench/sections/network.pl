@@ -69,8 +69,8 @@ sub measure_network
 		  if grep { ($_->{median} // ROUND_TRIP) < 0.8 * ROUND_TRIP } values %$r;
 		my $is_speed = $which eq 'hundred';
 		my @ratios = ratios($r, $is_speed ? qw(peer zklock) : qw(zklock peer), 'median');
-		tell_users($heading, "$what, on $product", us($r->{zklock}{median}), "$peer: " . us($r->{peer}{median}),
-			\@ratios, $is_speed ? '× as fast' : '×');
+		tell_in_grid($heading, $what, "$product, beside $peer", us($r->{zklock}{median}), \@ratios,
+			$is_speed ? '× as fast' : '×');
 		return;
 	};
 	my $names = join ',', map { "network/m$_" } 100 .. 199;
