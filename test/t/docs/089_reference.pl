@@ -53,20 +53,26 @@ my $signatures = q{SELECT p.proname || '(' || regexp_replace(pg_get_function_arg
 		CASE WHEN p.prokind = 'p' OR p.proargmodes && '{o}' THEN p.prokind::text ELSE pg_get_function_result(p.oid) END
 	FROM pg_proc p WHERE };
 my @declared;
-while ($reference =~ /^### (zk_\w+)\n(.*?)(?=^#|\z)/msg)
+my %entry_of;
+while ($reference =~ /^### (zk_\w+)\n\n(.*?)\n\n(.*?)(?=^#|\z)/msg)
 {
-	my ($name, $entry) = ($1, $2);
-	my ($call, $arguments, $returns) = $entry =~ /\A\n`(CALL )?$name\((.*)\)(?: \xe2\x86\x92 ((?:setof )?\w+(?:\[\])?))?`$/m or die "$name has no signature";
-	die "what does $name return?" unless $call xor $returns;
-	like($entry, qr/^Errors: \S/m, "$name: the docs list its errors");
-	my $kind = $call ? 'PROCEDURE' : 'FUNCTION';
-	$returns = $call ? '' : $returns eq 'rows' ? 'RETURNS SETOF record' : $returns eq 'row' ? 'RETURNS record' : "RETURNS $returns";
-	# of a set the columns are compared below
-	$arguments .= ($arguments ? ', ' : '') . 'OUT a int, OUT b int' if $returns =~ /record$/;
-	my (undef, undef, $error) = $node->psql('postgres',
-		"SET check_function_bodies = off; CREATE $kind doc.$name($arguments) $returns LANGUAGE plpgsql AS ''");
-	is($error, '', "$name: the docs have a signature") or next;
-	push @declared, $name;
+	my ($heading, $lines, $entry) = ($1, $2, $3);
+	like($entry, qr/^Errors: \S/m, "$heading: the docs list its errors");
+	foreach my $line (split /\n/, $lines)
+	{
+		my ($call, $name, $arguments, $returns) = $line =~ /^(?:- )?`(CALL )?(zk_\w+)\((.*)\)(?: \xe2\x86\x92 ((?:setof )?\w+(?:\[\])?))?`$/
+		  or die "$heading: not a signature: $line";
+		die "what does $name return?" unless $call xor $returns;
+		my $kind = $call ? 'PROCEDURE' : 'FUNCTION';
+		$returns = $call ? '' : $returns eq 'rows' ? 'RETURNS SETOF record' : $returns eq 'row' ? 'RETURNS record' : "RETURNS $returns";
+		# of a set the columns are compared below
+		$arguments .= ($arguments ? ', ' : '') . 'OUT a int, OUT b int' if $returns =~ /record$/;
+		my (undef, undef, $error) = $node->psql('postgres',
+			"SET check_function_bodies = off; CREATE $kind doc.$name($arguments) $returns LANGUAGE plpgsql AS ''");
+		is($error, '', "$name: the docs have a signature") or next;
+		push @declared, $name;
+		$entry_of{$name} = $heading;
+	}
 }
 my $of_zklock = q{EXISTS (SELECT FROM pg_depend d JOIN pg_extension e ON e.oid = d.refobjid AND e.extname = 'zklock'
 	WHERE d.objid = p.oid AND d.deptype = 'e' AND d.classid = 'pg_proc'::regclass)
@@ -83,15 +89,22 @@ my %lowest = ('' => 'superuser', "@levels" => 'any', 'transaction job' => '`tran
 my @required = map { my ($name, $granted) = split /\|/, $_, 2; "$name: " . ($lowest{$granted} // "`$granted`") }
   split /\n/, $node->safe_psql('postgres', qq{SELECT proname, array_to_string(ARRAY(SELECT level FROM unnest(string_to_array('@levels', ' ')) level
 	WHERE has_function_privilege('level ' || level, p.oid, 'EXECUTE')), ' ') FROM pg_proc p WHERE $of_zklock});
-my @listed = map { $_->[1] =~ /\w/ && $_->[0] =~ /^\[`(\w+)`\]\(#\1\)$/ ? "$1: $_->[2]" : "@$_" }
-  grep { $_->[0] !~ /^\*\*/ } table_rows($reference, 'function');
+my @listed;
+foreach my $row (table_rows($reference, 'function'))
+{
+	while ($row->[0] =~ /\[(.*?)\]\(#(\w+)\)/g)
+	{
+		my ($names, $anchor) = ($1, $2);
+		push @listed, map { ($entry_of{$_} // '') eq $anchor ? "$_: $row->[2]" : "$_ links to $anchor" } $names =~ /`(\w+)`/g;
+	}
+}
 same(\@listed, \@required, 'rows of the table of functions');
 
 # What passes while a lock is lost: the first section, and a few more
 my ($first) = $reference =~ /^## Functions\n(.*?)^## /ms;
 my ($more) = $reference =~ /\[the lock functions\]\(#functions\), (.*?)\.\sTheir\sarguments/s or die 'what passes while a lock is lost?';
 my ($exempt) = slurp_file("$root/src/backend/functions.h") =~ /^#define ZKL_LOCK_FUNCTIONS\(do\) (.*?)\n\n/ms;
-same([ $first =~ /^### (zk_\w+)$/mg, $more =~ /(zk_\w+)/g ], [ map { "zk_$_" } $exempt =~ /do\(zkl_(\w+)\)/g ],
+same([ $first =~ /^- `(?:CALL )?(zk_\w+)\(/mg, $more =~ /(zk_\w+)/g ], [ map { "zk_$_" } $exempt =~ /do\(zkl_(\w+)\)/g ],
 	'functions that pass while a lock is lost');
 
 # Columns of views and of the table, with their comments; and of functions that return rows
@@ -110,7 +123,11 @@ my @written;
 while ($page{'doc/views.md'} =~ /^## (zk_\w+).*?\n(.*?)(?=^## |\z)/msg)
 {
 	my ($name, $section) = ($1, $2);
-	push @written, map { "$name: " . ($commented{$name} ? $_ : s/^((?:.*? \|){2}).*/$1/r) } $section =~ /^(\| `.*)$/mg;
+	foreach my $row (table_rows($section, 'column'))
+	{
+		my ($names, $type, $description) = @$row;
+		push @written, map { "$name: | $_ | $type |" . ($commented{$name} ? " $description |" : '') } split /, /, $names;
+	}
 }
 same(\@written, \@columns, 'columns');
 
@@ -142,7 +159,10 @@ s/[', ]+(?=.* )//g foreach values %own;
 my %raised = map { $_ => 1 } $source =~ /\b((?:ZKL_)?ERRCODE_[A-Z]\w+)/g;
 my @raised = map { (/^ZKL_ERRCODE_(\w+)/ ? $own{$1} : $code{s/^ERRCODE_//r}) // die "no code for $_" } sort keys %raised;
 my @codes = ($reference =~ /^### (ZK\d{3} \w+)$/mg, map { "$_->[0] $_->[1]" } table_rows($reference, 'code'));
-same(\@codes, \@raised, 'error codes');
+# The remaining codes are listed without their names.
+my %named = map { /^(\w+)/ ? ($1 => $_) : () } @raised;
+my ($others) = $reference =~ /^The other codes (.*?)^## /ms or die 'no list of the other codes';
+same([ @codes, map { $named{$_} // $_ } $others =~ /\b([0-9X][0-9A-Z]{4})\b/g ], \@raised, 'error codes');
 my %events = map { $_ => 1 } $source =~ /"(Zklock[A-Z]\w+)"/g;
 same([ $reference =~ /\b(Zklock[A-Z]\w+)/g ], [ keys %events ], 'wait events');
 

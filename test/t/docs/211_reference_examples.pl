@@ -30,7 +30,7 @@ ok(scalar @entries, 'the reference has entries');
 while (my ($name, $entry) = splice @entries, 0, 2)
 {
 	my ($example) = $entry =~ /^```sql\n(.*?)^```$/ms;
-	like($example, qr/\b$name\(.*;/s, "$name: its example calls it") or next;
+	like($example, qr/\b$_\(.*;/s, "$_: its example calls it") foreach $entry =~ /^(?:- )?`(?:CALL )?(zk_\w+)\(.*`$/mg;
 	while ($example =~ /\G(.*?;)(?:  -- ([^\n]*))?\n/gcs)
 	{
 		my ($statement, $expected) = ($1, $2);
