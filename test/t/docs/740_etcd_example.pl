@@ -49,11 +49,11 @@ foreach my $member ($etcd->all)
 	like($etcd->whole_log($member), qr/"auto-compaction-mode":"periodic","auto-compaction-retention":"1h0m0s"/, "etcd$member compacts its history");
 }
 
-my %install = named_blocks('doc/install.md');
-my $node = zk_server('a', $etcd, conf => $etcd->with_real_addresses($install{'etcd-settings'}) . "zklock.session_timeout = 60s\n");
+my %page = named_blocks('doc/etcd.md');
+my $node = zk_server('a', $etcd, conf => $etcd->with_real_addresses($page{'etcd-settings'}) . "zklock.session_timeout = 60s\n");
 my $holder = ZkTest::Session->new($node);
 my $token = $holder->query(q{SELECT zk_lock_acquire('kept')});
-like($token, qr/^\d+$/, 'a server with the settings of doc/install.md acquires a lock');
+like($token, qr/^\d+$/, 'a server with the settings of doc/etcd.md acquires a lock');
 ok(defined poll_until(sub { sql($node, 'SELECT trouble IS NULL FROM zk_session') eq 't' }), 'and reports no trouble');
 
 $etcd->kill_node($etcd->leader);
