@@ -1,5 +1,5 @@
-# The code blocks of README.md, doc/install.md and doc/usage.md, as a new user copies them: the settings exist, the
-# examples run, and the grants are enough for the roles that do the work, and no more than that.
+# The code blocks of README.md and doc/usage.md, and the settings and grants of the manual, as a new user copies them:
+# the settings exist, the examples run, and the grants are enough for the roles that do the work, and no more.
 # 680_guides compares the output of the README and the guides.
 
 use strict;
@@ -13,12 +13,11 @@ use ZkTest;
 my $root = dirname(__FILE__) . '/../../..';
 sub blocks { my ($page) = @_; return slurp_file("$root/$page") =~ /^```\w+ ([\w-]+)\n(.*?)^```$/msg; }
 my %readme = blocks('README.md');
-my %block = blocks('doc/install.md');
+my %block = map { blocks("doc/$_.md") } qw(etcd zookeeper security);
 my %usage = blocks('doc/usage.md');
-is_deeply([ sort keys %readme ], [qw(abort demo etcd first-lock guard job release remove schedule second-database stale working zookeeper)], 'the blocks of the README');
-is_deeply([ sort keys %block ], [qw(backend-grants etcd-settings extension grants install ledger-grants packages tcp-settings zookeeper-settings)],
-	'the blocks of doc/install.md');
-# test/package runs what builds and installs packages; test/fresh is for what needs an empty machine.
+is_deeply([ sort keys %readme ], [qw(abort demo etcd first-lock guard job next-holder release remove schedule second-database stale working zookeeper)],
+	'the blocks of the README');
+# 890_way_to_production follows doc/install.md. test/package runs what builds and installs packages.
 # The blocks "several" and "wait" are run by the tests of those functions.
 
 my $zk = coordinator(tick => 2000)->start;
@@ -34,18 +33,20 @@ $node->append_conf('postgresql.conf', "$_ = '$option{$_}'") foreach sort keys %o
 $node->start;
 my $sql = sub { return $node->safe_psql('postgres', $_[0]) };
 $sql->('CREATE DATABASE jobs; CREATE DATABASE accounts');
-my (undef, $tour, $refusal) = $node->psql('jobs', join '', @readme{qw(first-lock release working)}, "ROLLBACK;\n", @readme{qw(guard stale)});
-like($tour, qr/\A\d+\nt\n\d+\n\d+\nt\n\d+\nt\z/, 'each holder acquires and releases the first lock');
+my (undef, $tour, $refusal) = $node->psql('jobs', join '', @readme{qw(first-lock release working)}, "ROLLBACK;\n", @readme{qw(guard next-holder stale)});
+like($tour, qr/\A\d+\nt\n\d+\n\d+\z/, 'each holder acquires the first lock');
 like($refusal, qr/\A[^\n]*ERROR:  fencing token \d+ for "invoices" is stale/, 'and a former one is refused afterwards');
-like($node->safe_psql('jobs', $readme{schedule} . $readme{job}), qr/\A(.+)\ndone\|\1\nnot due\|\z/, 'the first job runs once');
-$node->safe_psql('jobs', q{SELECT zk_job_unschedule('statistics')});
+like(($node->psql('jobs', $_))[2], qr/no fencing token/, "the guard refuses $_") foreach 'DELETE FROM invoice', 'TRUNCATE invoice';
+like($node->safe_psql('jobs', $readme{schedule} . $readme{job} x 2), qr/\A(.+)\ndone\|\1\nnot due\|\z/, 'the first job runs once');
+is($node->safe_psql('jobs', 'SELECT e.id, o.id FROM event e, old_event o'), '2|1', 'and moves the old row');
+$node->safe_psql('jobs', q{SELECT zk_job_unschedule('events')});
 
 {
 	local @ENV{qw(PGHOST PGDATABASE)} = ($node->host, 'jobs');
 	like((run_command([ 'zklock-run', '-p', $node->port, qw(--grace 1s backup -- printenv ZKLOCK_TOKEN) ]))[0], qr/^\d+$/, 'zklock-run passes a token');
 }
 
-# The job of doc/ticks.md beside a stored schedule, with a second database as the target
+# zk_job_run beside a stored schedule, with a second database as the target
 $node->safe_psql('accounts', 'CREATE EXTENSION zklock; CREATE TABLE entry (tick timestamptz)');
 $node->safe_psql('jobs', <<"END");
 CREATE EXTENSION postgres_fdw;
@@ -64,22 +65,28 @@ like($job->(), qr{^not due\|\nbilling/nightly\|idle\|\|[^|]+\|\|\z}m, 'the job w
 $node->safe_psql('jobs', q{SELECT zk_job_skip('billing/nightly', '-infinity')});
 like($job->(), qr{^done\|(.+)\nbilling/nightly\|idle\|\1\|}m, 'with an open tick it runs, and zk_jobs shows that');
 $job->();
-$node->safe_psql('jobs', slurp_file('doc/ticks.md') =~ /^```sql job\n(.*?)^```$/ms);
-is($node->safe_psql('accounts', 'SELECT bool_and(n = 1) FROM (SELECT count(*) AS n FROM entry GROUP BY tick) t'), 't', 'neither a second call nor the zk_job_run of doc/ticks.md repeats the night');
+$node->safe_psql('jobs', <<'END');
+CALL zk_job_run('billing/nightly', 'CALL ledger.bill($1)', every => '1 day', first_at => '2026-01-01 02:00',
+	time_zone => 'Europe/Berlin', target => 'ledger.zk_fence_remote', max_delay => '3 days')
+END
+is($node->safe_psql('accounts', 'SELECT bool_and(n = 1) FROM (SELECT count(*) AS n FROM entry GROUP BY tick) t'), 't', 'neither a second call nor zk_job_run repeats the night');
 $sql->('DROP DATABASE jobs WITH (FORCE)');
 
-# doc/install.md
-my $settings = $block{"$kind-settings"};
-$settings =~ s{zk1:2181,zk2:2181,zk3:2181|etcd://etcd1:2379,etcd2:2379,etcd3:2379}{$zk->hosts}e or die 'no hosts in the settings';
-$node->append_conf('postgresql.conf', $settings);
-$node->restart;
-foreach my $name ($settings =~ /^(\S+) = /mg)
+# The settings on the coordinator's page. This ZooKeeper has the usual tickTime, so those for a shared ensemble come last.
+$sql->('CREATE EXTENSION zklock');
+foreach my $settings (@block{ "$kind-settings", on_etcd() ? () : 'shared-settings' })
 {
-	is($sql->("SELECT sourceline IS NOT NULL FROM pg_settings WHERE name = '$name'"), 't', "$name is a setting");
+	$settings =~ s{zk1:2181,zk2:2181,zk3:2181|etcd://etcd1:2379,etcd2:2379,etcd3:2379}{$zk->hosts}e or die 'no hosts in the settings';
+	$node->append_conf('postgresql.conf', $settings);
+	$node->restart;
+	foreach my $name ($settings =~ /^(\S+) = /mg)
+	{
+		is($sql->("SELECT sourceline IS NOT NULL FROM pg_settings WHERE name = '$name'"), 't', "$name is a setting");
+	}
+	my $look = q{SELECT state, coordinator_server, lease_left > '1 s' FROM zk_session};
+	ok(defined poll_until(sub { $sql->($look) =~ /^connected\|127\.0\.0\.1:\d+\|t$/ }), 'zk_session says that it works') or diag $sql->($look);
+	like($sql->(q{SELECT status FROM zk_check() WHERE subject ~ 'timeout'}), qr/\Aok\z/, 'and zk_check() accepts the timeout');
 }
-$sql->($block{extension} =~ s/^SELECT.*//msr);
-my ($look) = $block{extension} =~ /^(SELECT .*)/m;
-ok(defined poll_until(sub { $sql->($look) =~ /^connected\|127\.0\.0\.1:\d+\|00:00:0[1-9]/ }), 'the look at zk_session says that it works') or diag $sql->($look);
 
 # The function of doc/usage.md
 $sql->($usage{example} =~ s/^SELECT nightly.*//mr);
@@ -107,13 +114,16 @@ my @procedures = (q{zk_lock_wait('a')}, q{zk_semaphore_wait('c', 2)}, q{zk_job_r
 $sql->(q{SELECT zk_job_schedule('s', '@daily', first_at => '2020-01-01')});
 my $as = sub { my ($role, $statement) = @_; return ($node->psql('postgres', $statement, extra_params => [ '-U', $role ]))[2]; };
 like($as->($_, "SELECT $with_transaction[0]"), qr/permission denied/, "$_, before the GRANTs: nothing") foreach qw(app batch);
-$sql->($block{$_}) foreach qw(grants backend-grants);
+$sql->($block{grants});
 is($as->('app', join ';', 'BEGIN', (map { "SELECT $_" } @with_transaction), 'COMMIT'), '', 'app, with them: transaction-level locks');
 is($as->('batch', join ';', 'BEGIN', (map { "SELECT $_" } @with_transaction, @with_connection), 'COMMIT'), '', 'batch, with them: everything that the work needs');
 is($as->('batch', "CALL $_"), '', "batch, with them: CALL $_") foreach @procedures;
 like($as->('batch', q{SELECT zk_fence_present('pg_class', 'a')}), qr/foreign table/, 'batch, with them: zk_fence_present gets as far as its arguments');
+my @batches = (q{zk_batch_move('t', 'true', NULL, NULL, 'u'}, q{zk_batch_copy('t', 'true', NULL, NULL, 'u'}, q{zk_batch_purge('t', 'true', NULL});
+$sql->('CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE u (id int PRIMARY KEY); GRANT ALL ON t, u TO batch');
+like($as->('batch', "CALL $_, dry_run => true)"), qr/NOTICE:  dry run found 0 rows/, "batch, with them: CALL $_)") foreach @batches;
 # whatever else there is, is not granted
-my %called = (app => \@with_transaction, batch => [ @with_transaction, @with_connection, @procedures, 'zk_fence_present' ]);
+my %called = (app => \@with_transaction, batch => [ @with_transaction, @with_connection, @procedures, 'zk_fence_present', @batches ]);
 foreach my $role (sort keys %called)
 {
 	my @granted = split /\n/, $sql->(qq{SELECT p.proname FROM pg_proc p JOIN pg_depend d ON d.objid = p.oid AND d.deptype = 'e'
