@@ -1,10 +1,11 @@
-# Container images with zklock. doc/containers.md describes their use.
+# Container images with zklock. doc/platforms.md describes their use.
 #
 #   docker build -t zklock .                                # a PostgreSQL server with pg_cron
 #   docker build -t zklock-extension --target extension .   # an image volume for CloudNativePG
 #
 # BASE_IMAGE is a Debian image with PostgreSQL PG_MAJOR, whose apt sources have that version's headers
-# and pg_cron.
+# and pg_cron. Alpine images do not work. BASE_USER is the user that the base image runs as: root by
+# default, and 26 for CloudNativePG's images.
 
 ARG PG_MAJOR=18
 ARG BASE_IMAGE=docker.io/library/postgres:${PG_MAJOR}-trixie

@@ -38,7 +38,7 @@ dist:
 else
 
 ifneq ($(shell uname -s),Linux)
-$(error zklock is for Linux only, and this system is $(shell uname -s). See doc/containers.md to run it in a container)
+$(error zklock is for Linux only, and this system is $(shell uname -s). See doc/platforms.md to run it in a container)
 endif
 
 MODULE_big = zklock

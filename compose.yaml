@@ -1,4 +1,4 @@
-# Two PostgreSQL servers, a and b, that share locks through one etcd. See doc/containers.md.
+# Two PostgreSQL servers, a and b, that share locks through one etcd. See doc/platforms.md.
 # For a trial only: etcd has one member and no authentication, and the password is public.
 
 name: zklock

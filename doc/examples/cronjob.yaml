@@ -27,7 +27,7 @@ spec:
             runAsUser: 999
           containers:
             - name: backup
-              # The server image of doc/containers.md, with your command added.
+              # The server image of doc/platforms.md, with your command added.
               image: registry.example/backup:1
               command:
                 - zklock-run

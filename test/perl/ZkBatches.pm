@@ -22,6 +22,10 @@ use ZkTest;
 our @EXPORT_OK = qw(set_up tear_down guide twice recipe trial interruptions check_recipes);
 
 my %block = map { ($_->{name} => $_) } blocks_of('doc/batches.md');
+
+# The procedures of day_jobs.sql count as blocks, under the names that their comments begin with.
+my $day_jobs = PostgreSQL::Test::Utils::slurp_file('doc/examples/day_jobs.sql');
+$block{ lc $1 } = { text => $2 } while $day_jobs =~ /^-- ([\w-]+): [^\n]*\n(CREATE .*?^END \$\$;\n)/msg;
 my %database = (src => 'live', dst => 'archive', dst2 => 'mirror', here => 'postgres');
 my ($zk, $node, $caller, %admin, %writer);
 

@@ -62,8 +62,8 @@ is(set(grep { !/:/ || /^SELECT:/ } split / /, privileges_of($superuser)), set(@n
 	'every routine and relation is in a level, or deliberately in none');
 is(privileges_of('pg_monitor'), of_levels('monitor'), 'monitor is what pg_monitor has');
 
-my ($table) = slurp_file('doc/security.md') =~ /^\| level \|.*\n\|[-|]+\n((?:\|.*\n)+)/m;
-is(set($table =~ /^\| `(\w+)`/mg), set(keys %level), 'the manual has the levels');
+my ($list) = slurp_file('doc/security.md') =~ /^## Levels\n(.*?)^## /ms;
+is(set($list =~ /^- `(\w+)`/mg), set(keys %level), 'the manual has the levels');
 
 # In the database "shared", other functions have the names of the extension's.
 my $schema = '"Lock s;"';

@@ -1,4 +1,4 @@
-# What the docs say of Patroni (patroni-kubernetes.md, whose commands are run, operations.md and
+# What the docs say of Patroni (platforms.md, whose commands are run, operations.md and
 # troubleshooting.md), on two real nodes of it that use the same coordinator as zklock does: edit-config and restart,
 # a switchover, a killed postmaster, a node that is gone, a coordinator that is away. A third server, which is
 # none of Patroni's, wants the locks that are held there.
@@ -152,7 +152,7 @@ both_become('State', qr/^(?:running|streaming)$/) or die 'the members do not run
 # edit-config and restart
 #
 
-my %block = slurp_file('doc/patroni-kubernetes.md') =~ /^```\w+ ([\w-]+)\n(.*?)^```$/msg;
+my %block = slurp_file('doc/platforms.md') =~ /^```\w+ ([\w-]+)\n(.*?)^```$/msg;
 patronictl(split ' ', $block{'edit-config'} =~ s/^patronictl //r =~ s{etcd://\S+}{$hosts}r);
 ok(both_become('Pending restart', qr/\*/), 'edit-config: "Pending restart" for both members');
 is(sql($one, 'SHOW shared_preload_libraries'), '', 'edit-config: the library is not loaded');

@@ -96,7 +96,7 @@ like($days, qr/^[234]$/, 'the nights within max_delay are billed');
 is("$rows $span", "$days $days", 'each once, without a gap');
 is($amounts, '{10.00}', 'from the orders of that day');
 is(in_target(q{SELECT (tick AT TIME ZONE 'Europe/Berlin')::date = (SELECT max(day) + 1 FROM entry) FROM zk_fence_remote}), 't', 'the target shows the last tick');
-like(sql($_, $block{state} . 'SELECT last_caller FROM zk_jobs'), qr{\Aidle\|[^|]+\|[^|]+\|\n[ab]\z}, 'zk_jobs shows the job on ' . $_->name) foreach @servers;
+like(sql($_, $block{state} . 'SELECT last_caller FROM zk_jobs'), qr{\Aidle\|[^|]+\|[^|]+\|\|\n[ab]\z}, 'zk_jobs shows the job on ' . $_->name) foreach @servers;
 like(slurp_file($ledger->logfile), qr/identity="billing" method=scram-sha-256/, 'billing has logged in with its password');
 is(sql($servers[$_], q{SELECT string_agg(subject || ': ' || detail, ' ') FROM zk_check() WHERE status <> 'ok' AND subject ~ '^(job|server)'}, $_ ? 'app' : 'postgres'),
 	'', 'zk_check finds no problem with the job on ' . $servers[$_]->name) foreach 0, 1;

@@ -1,5 +1,6 @@
 # What a newcomer reads stays short: the README has at most 1,350 words, and each guide at most 1,500
-# words outside its code blocks. Rules that do not fit belong on the reference pages.
+# words outside its code blocks. Rules that do not fit belong on the reference pages. The whole
+# manual, the way to production and the changelog have limits too, in the words that wc counts.
 #
 # Either coordinator will do.
 
@@ -19,6 +20,16 @@ foreach my $guide (qw(usage fencing scheduled-jobs))
 {
 	$count = words(slurp_file("doc/$guide.md") =~ s/^```.*?^```$//msgr);
 	cmp_ok($count, '<=', 1500, "doc/$guide.md has $count words of prose");
+}
+
+foreach my $limit (
+	[ 'the manual', 52_000, 'README.md', glob 'doc/*.md doc/*/*.md' ],
+	[ 'the way to production', 7_000, qw(README.md doc/install.md doc/etcd.md doc/scheduled-jobs.md) ],
+	[ 'the changelog', 4_200, 'CHANGELOG.md' ])
+{
+	my ($what, $most, @pages) = @$limit;
+	$count = () = join("\n", map { slurp_file($_) } @pages) =~ /\S+/ag;
+	cmp_ok($count, '<=', $most, "$what has $count words");
 }
 
 # The comparison of outputs in 680_guides

@@ -1,5 +1,5 @@
 # The timed wait, the query for a taken lock and the hashed name of doc/applications.md work as described.
-# doc/examples/README.md has one line for each file.
+# A page of the manual links to each file of doc/examples.
 #
 # Either coordinator will do.
 
@@ -12,9 +12,9 @@ use Test::More;
 use ZkManual qw(named_blocks);
 use ZkTest;
 
-my @listed = slurp_file('doc/examples/README.md') =~ /^\| \[(\S+)\]\(\1\) \| \S.* \|$/mg;
-my @files = grep { $_ ne 'README.md' } map { basename($_) } grep { -f } glob 'doc/examples/*';
-is_deeply([ sort @listed ], [ sort @files ], 'the index has one line for each example');
+my %linked = map { ($_ => 1) } map { slurp_file($_) =~ m{\]\(examples/([^)]+)\)}g } glob 'doc/*.md';
+my @files = map { basename($_) } grep { -f } glob 'doc/examples/*';
+is_deeply([ sort keys %linked ], [ sort @files ], 'a page links to each example');
 
 my %block = named_blocks('doc/applications.md');
 my $zk = coordinator(tick => 2000)->start;

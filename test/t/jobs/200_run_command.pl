@@ -41,16 +41,14 @@ sub no_lock_stays
 	return;
 }
 
-# Help, and the two other places that list the options and statuses
+# Help, and the manual page, which also lists the options and statuses
 my $help = run('--help');
 is($help->status, 0, '--help');
 chomp(my $mandir = `pg_config --mandir`);
 my $manual = slurp_file("$mandir/man1/zklock-run.1") =~ s/\\-/-/gr;
-my $page = slurp_file('doc/zklock-run.md');
 my @documented = ($help->stdout =~ /^  (?:-\w, |    )+(--[\w-]+)/mg, $help->stdout =~ /^  (\d+) /mg);
 is(scalar @documented, 22, '--help has the options and statuses');
 is(join(' ', grep { index($manual, $_) < 0 } @documented), '', 'the installed manual page has them');
-is(join(' ', grep { !/help|version/ && index($page, $_) < 0 } @documented), '', 'the manual has them');
 like(run('--version')->await(stdout => qr/(.*)\n/), qr/^zklock-run \d+\.\d+$/, '--version');
 
 # Bad input

@@ -29,7 +29,8 @@ sub shell { my ($script) = @_; return ZkRun->start($node, { prepare => sub { exe
 
 sql($node, 'CREATE DATABASE jobs');
 sql($node, 'CREATE EXTENSION zklock', 'jobs');
-my $example = shell($block{'first-run'});
+my ($first_run) = $block{'first-run'} =~ /^su - postgres -c '(.*)'$/m or die 'no first example';
+my $example = shell($first_run =~ s/\b5440\b/$node->port/er);
 
 # Settings of a role
 my %settings = (

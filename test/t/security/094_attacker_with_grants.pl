@@ -1,4 +1,4 @@
-# doc/security-model.md, line by line: what PUBLIC, a role with EXECUTE, a member of pg_monitor, the
+# doc/security.md, line by line: what PUBLIC, a role with EXECUTE, a member of pg_monitor, the
 # owner of a database and a client of the coordinator can do, and that it is no more than is written
 # there. What has a test of its own is in the files that the document names.
 
@@ -19,8 +19,8 @@ CREATE ROLE nobody LOGIN; CREATE ROLE worker LOGIN; CREATE ROLE writer LOGIN; CR
 CREATE DATABASE app OWNER owner;
 END
 
-my $grants = slurp_file("$source/doc/install.md");
-$grants = join '', $grants =~ /^```sql (?:backend-)?grants\n(.*?)^```$/msg or die 'no grants in doc/install.md';
+my $grants = slurp_file("$source/doc/security.md");
+$grants = join '', $grants =~ /^```sql grants\n(.*?)^```$/msg or die 'no grants in doc/security.md';
 foreach my $database ('postgres', 'app')
 {
 	$node->safe_psql($database, 'CREATE EXTENSION zklock') if $database eq 'app';
@@ -52,11 +52,12 @@ foreach my $file (@c_files)
 	$calls{$1}{ $file =~ s{.*/src/}{}r }++ while $text =~ /\b(SPI_\w+|SetUserIdAndSecContext|OidFunctionCall\w+|DirectFunctionCall\w*|RangeVarGet\w+|makeRangeVar\w*|SetConfigOption|set_config_option|parse_analyze\w*|raw_parser|pg_plan_query)\s*\(/g;
 }
 my @spi = grep { /^SPI_/ } sort keys %calls;
-is(join(' ', grep { grep { !m{^backend/(?:job/|admin/grants\.c)} } keys %{ $calls{$_} } } @spi),
-	'SPI_commit SPI_commit_and_chain SPI_connect_ext SPI_finish', 'outside of jobs and zk_grant no statement is parsed: a procedure commits');
+is(join(' ', grep { grep { !m{^backend/(?:job/|batch/|check/check\.c|admin/grants\.c)} } keys %{ $calls{$_} } } @spi),
+	'SPI_commit SPI_commit_and_chain SPI_connect_ext SPI_finish', 'outside of jobs, batches, zk_check and zk_grant no statement is parsed: a procedure commits');
 is(join(' ', map { my $call = $_; map { "$_:$call" } sort keys %{ $calls{$call} } } grep { /execute|prepare|plan|cursor/ } @spi),
-	'backend/admin/grants.c:SPI_execute backend/job/target.c:SPI_execute backend/job/command.c:SPI_execute_extended backend/job/target.c:SPI_execute_with_args',
-	'jobs execute their command and the queries of their target, zk_grant executes GRANT, and none keeps a plan');
+	'backend/admin/grants.c:SPI_execute backend/batch/link.c:SPI_execute backend/check/check.c:SPI_execute '
+	  . 'backend/job/target.c:SPI_execute backend/job/command.c:SPI_execute_extended backend/job/target.c:SPI_execute_with_args',
+	'only jobs, batches, zk_check and zk_grant execute statements, and none keeps a plan');
 is_deeply($calls{SetUserIdAndSecContext}, { 'backend/fence/mark.c' => 2, 'backend/job/present.c' => 2 },
 	'two places change the role, and restore it: the write of a mark, and the check of a presented token');
 unlike(slurp_file("$source/sql/zklock.sql"), qr/SECURITY\s+DEFINER/i, 'no function is SECURITY DEFINER');
@@ -82,7 +83,7 @@ foreach my $setting (qw(commit_margin=0 max_locks_per_backend=0 max_locks_per_ro
 like(as('nobody', "SET zklock.$_ = 0"), qr/55P02|cannot be changed/, "PUBLIC: SET zklock.$_") foreach qw(max_locks reserved_locks new_directories_per_second);
 
 # ---------------------------------------------------------------------
-# A role with the grants of doc/install.md
+# A role with the grants of doc/security.md
 
 like(as('worker', $_), $denied, "worker: $_") foreach q{SELECT zk_fence_check('r', 1)}, q{SELECT zk_fence_reset('r')}, q{SELECT zk_lock_break('x')}, q{SELECT zk_stats_reset()}, q{SELECT * FROM zk_lock_queue('x')}, q{SELECT * FROM zk_locks}, q{SELECT * FROM zk_cluster_locks()}, q{SELECT zk_tick_reset('x')}, q{SELECT zk_grant('worker', 'operate')}, q{UPDATE zk_fence SET token = 0};
 my $holder = ZkTest::Session->new($node);
