@@ -124,9 +124,11 @@ zkl_check_version(ZklCheck *check)
 
 	if (!zkl_text_read(&zkl_shared->version, version))
 	{
-		zkl_check_report(check, ZKL_CHECK_WARNING, NULL, psprintf("%s has not reported its version.", zkl_coordinator_name()),
-						 psprintf("Compare it with the manual's recommended versions yourself.%s",
-								  is_zookeeper() ? " This can be intended, if ZooKeeper's command srvr is disabled." : ""));
+		/* Some recommended versions of etcd hide it from the manual's user. */
+		zkl_check_report(check, is_zookeeper() ? ZKL_CHECK_WARNING : ZKL_CHECK_OK, NULL, psprintf("%s has not reported its version.", zkl_coordinator_name()),
+						 psprintf("Compare it with the manual's recommended versions yourself. %s",
+								  is_zookeeper() ? "This can be intended, if ZooKeeper's command srvr is disabled." :
+								  "Before 3.5.32 and 3.6.12, etcd can hide its version and the size of its database from users other than root."));
 		return;
 	}
 	has_faults = zkl_text_read(&zkl_shared->version_advice, advice);

@@ -203,13 +203,6 @@ foreach my $host (@servers)
 }
 is(sql($node{ledger}, 'SELECT count(*) FROM entry', 'accounts'), 1, 'one of them has run the tick');
 
-if (sql($node{pg1}, 'SELECT coordinator_version IS NULL FROM zk_session', 'jobs') eq 't')
-{
-	like(problems('pg1'), qr/\A[^|]*version\|warning\|.*\z/, 'a version that hides its status causes one warning');
-	my ($remedy) = slurp_file('doc/etcd.md') =~ /`(etcdctl user grant-role .*?)`/ or die 'doc/etcd.md has no remedy';
-	like(shell('etcd1', "$exports$remedy --user root:another-secret"), qr/granted/, 'the remedy of doc/etcd.md runs');
-	poll_until(sub { sql($node{$_}, 'SELECT coordinator_version IS NOT NULL FROM zk_session', 'jobs') eq 't' }) foreach @servers;
-}
 my ($own_series, $own_patch) = EtcdCluster::version() =~ /^(\d+\.\d+)\.(\d+)/;
 my ($minimum) = slurp_file('doc/etcd.md') =~ /use\sat\sleast\s[^*]*?\Q$own_series\E\.(\d+)/;
 my $is_recommended = defined $minimum && $own_patch >= $minimum;
