@@ -111,7 +111,7 @@ like($s->query("SELECT zk_job_schedule('changed', $_)"), qr/ERROR:  55000: .* re
 is(job($node_b, 'changed', '*'), $row, 'none of these changes the job');
 like($s->query(q{SELECT zk_job_schedule('changed', '@yearly', first_at => now())}), qr/WARNING: .* gives up the ticks.*first of them is \Q$t0/s, 'a change warns of due ticks');
 is($s->query(run_due('changed', 'SELECT')), 'not due|', 'and gives them up');
-is($s->query("SELECT zk_job_schedule('retry', '1 day', first_at => '$t3')"), $t3, 'there is no warning if none was due');
+is($s->query("SELECT zk_job_schedule('retry', '1 day', max_delay => '3 days', first_at => '$t3')"), $t3, 'there is no warning if none was due');
 
 is($s->query(q{SELECT zk_job_unschedule('fails'), zk_job_unschedule('fails'), zk_tick_last('fails')}), "t|f|$t2", 'zk_job_unschedule leaves the progress');
 is(job($node_b, 'fails', 'name'), '', 'and removes the row');

@@ -35,7 +35,7 @@ sub check_change
 	if ($moves)
 	{
 		like($answer, qr/ERROR:  55000: mode "$new" could repeat ticks.*\nDETAIL:  The job has run in mode [^\n]*"$old"/, "$name: refused, with the old mode");
-		is($s->query(sprintf $statement, $t3), $t3, "$name: a future first_at is accepted");
+		like($s->query(sprintf $statement, $t3), qr/\A(?:\S+ NOTICE: .* no longer has mode => '$old'\nDETAIL: .*\nLOCATION: .*\n)?\Q$t3\E\z/, "$name: a future first_at is accepted");
 	}
 	else
 	{
