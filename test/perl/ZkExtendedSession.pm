@@ -21,7 +21,7 @@ use warnings;
 use PostgreSQL::Test::Utils ();
 use Carp;
 
-use ZkWire;
+use ZkWire qw(with_lost_connection);
 
 sub new
 {
@@ -67,9 +67,9 @@ sub receive
 	my $answer = $self->{wire}->answer('Z');
 	my @lines = map { $_ // '' } @{ $answer->{rows} };
 	push @lines, ($answer->{ended} ? 'FATAL' : 'ERROR') . ":  $answer->{error}: $answer->{message}" if $answer->{error};
-	push @lines, 'server closed the connection' if $answer->{ended};
 	$self->{status} = $answer->{status};
 	$self->{answer} = join "\n", @lines;
+	$self->{answer} = with_lost_connection($self->{answer}) if $answer->{ended};
 	return 1;
 }
 
@@ -78,14 +78,15 @@ sub answered { my ($self) = @_; return $self->receive(0); }
 sub wait    ## no critic (ProhibitBuiltinHomonyms)
 {
 	my ($self, $timeout) = @_;
-	return $self->receive($timeout // $PostgreSQL::Test::Utils::timeout_default) ? $self->{answer} : undef;
+	return $self->wait($PostgreSQL::Test::Utils::timeout_default) // croak 'no answer' unless defined $timeout;
+	return $self->receive($timeout) ? $self->{answer} : undef;
 }
 
 sub query
 {
 	my ($self, $statements) = @_;
 	$self->send($statements);
-	return $self->wait // croak "no answer to: $statements";
+	return $self->wait($PostgreSQL::Test::Utils::timeout_default) // croak "no answer to: $statements";
 }
 
 sub kill_client
@@ -93,7 +94,7 @@ sub kill_client
 	my ($self) = @_;
 	my $wire = delete $self->{wire} or return;
 	$wire->close;
-	$self->{answer} //= '';
+	$self->{answer} //= with_lost_connection('');
 	return;
 }
 

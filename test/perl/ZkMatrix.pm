@@ -556,9 +556,9 @@ sub judge_survival
 		}
 		elsif ($states{$state}{end} =~ /error/ || $states{$state}{feed})
 		{
-			unlike($holder->wait // 'ERROR:  no answer', qr/ERROR:  (?!22012)|server closed/, "$what, $state: ends by itself");
+			unlike($holder->wait // 'ERROR:  no answer', qr/ERROR:  (?!22012)/, "$what, $state: ends by itself");
 		}
-		unlike($holder->query($then), qr/ERROR|server closed/, "$what, $state: $then") if $then =~ /FETCH|PREPARED|^\[/;
+		unlike($holder->query($then), qr/ERROR/, "$what, $state: $then") if $then =~ /FETCH|PREPARED|^\[/;
 		ok($states{$state}{commits} || !$waiter->answered, "$what, $state: the lock is held to the end");
 		if ($states{$state}{commits})
 		{
@@ -570,7 +570,7 @@ sub judge_survival
 		}
 		else
 		{
-			unlike($holder->query('COMMIT'), qr/ERROR|server closed/, "$what, $state: COMMIT");
+			unlike($holder->query('COMMIT'), qr/ERROR/, "$what, $state: COMMIT");
 			# a claim outlives the transaction
 			is($holder->query('SELECT zk_lock_release_all()'), 1, "$what, $state: releases") if $states{$state}{claims};
 		}

@@ -13,6 +13,7 @@ use POSIX qw(strftime);
 use PostgreSQL::Test::Utils ();
 use Test::More ();
 use ZkTest;
+use ZkWire qw(with_lost_connection);
 
 our @EXPORT_OK = qw(job_server tick schedule_hourly run_due job job_becomes answer record_path);
 
@@ -46,7 +47,8 @@ sub run_due
 sub answer
 {
 	my ($node, $statement) = @_;
-	my (undef, $stdout, $stderr) = $node->psql('postgres', $statement, on_error_stop => 0, extra_params => [qw(-v VERBOSITY=verbose)]);
+	my ($status, $stdout, $stderr) = $node->psql('postgres', $statement, on_error_stop => 0, extra_params => [qw(-v VERBOSITY=verbose)]);
+	$stderr = with_lost_connection($stderr) if $status == ZkWire::PSQL_BAD_CONNECTION;
 	return join "\n", grep { $_ ne '' } $stderr, $stdout;
 }
 

@@ -17,6 +17,7 @@ use File::Spec;
 
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils qw(slurp_file);
+use ZkWire qw(with_lost_connection);
 
 our @EXPORT_OK = qw(target_file start_plain_server create_database run_as run_file install_target);
 
@@ -51,8 +52,9 @@ sub create_database
 sub run_as
 {
 	my ($node, $database, $role, $sql) = @_;
-	my (undef, $out, $messages) =
+	my ($status, $out, $messages) =
 	  $node->psql($database, $sql, extra_params => [ '-v', 'VERBOSITY=verbose', defined $role ? ('-U', $role) : () ]);
+	$messages = with_lost_connection($messages) if $status == ZkWire::PSQL_BAD_CONNECTION;
 	return join "\n", grep { $_ ne '' } $out, $messages;
 }
 

@@ -37,7 +37,7 @@ use Test::More ();
 use EtcdCluster;
 use ZkEnsemble;
 use ZkProcess qw(process_state);
-use ZkWire qw(query_directly);
+use ZkWire qw(query_directly with_lost_connection);
 
 our @EXPORT = qw(coordinator on_etcd zookeeper_only etcd_only $coordinator zk_server wait_for_lease wait_for_full_lease worker_of debug_worker postmaster_of processes_of shut_out move_to roles_of poll_until
   files_below shared_library instrumented begin_load end_load zk_pair_without_standby
@@ -206,7 +206,7 @@ sub shared_library
 	my $library = PostgreSQL::Test::Utils::tempdir($name) . "/$name.so";
 	my $pg_config = $ENV{PGCONFIG} || 'pg_config';
 	chomp(my $include = `$pg_config --includedir-server`);
-	system('cc', '-O1', '-shared', '-fPIC', "-I$include", '-o', $library, "test/faults/$name.c") == 0
+	system('cc', '-O1', '-shared', '-fPIC', "-I$include", '-Isrc', '-o', $library, "test/faults/$name.c") == 0
 	  or croak "cannot compile test/faults/$name.c";
 	return $library;
 }
@@ -494,7 +494,8 @@ sub lease_ran_short
 sub timed_query
 {
 	my ($node, $query) = @_;
-	my (undef, $stdout, $stderr) = $node->psql('postgres', "\\set VERBOSITY verbose\n\\timing on\n$query");
+	my ($status, $stdout, $stderr) = $node->psql('postgres', "\\set VERBOSITY verbose\n\\timing on\n$query");
+	$stderr = with_lost_connection($stderr) if $status == ZkWire::PSQL_BAD_CONNECTION;
 	my ($took) = $stdout =~ /^Time: ([\d.]+) ms/m;
 	$stdout =~ s/^Time: .*\n?//m;
 	return ("$stdout$stderr", ($took // 1e9) / 1000);
@@ -568,6 +569,7 @@ use IO::Select;
 use IPC::Open3;
 use POSIX qw(WNOHANG);
 use Time::HiRes qw(time);
+use ZkWire qw(with_lost_connection);
 
 # ZkTest::Session->new($node, %options)
 #
@@ -621,11 +623,13 @@ sub feed
 }
 
 # Wait for the answer: values and error messages as psql prints them, or undef when
-# there is none within $timeout seconds. A connection that ended has answered.
+# there is none within $timeout seconds. Without $timeout, a missing answer is fatal to the test.
+# A connection that ended has answered, with ERROR 08006 in the last line.
 sub wait
 {
 	my ($self, $timeout) = @_;
-	my $until = time + ($timeout // $PostgreSQL::Test::Utils::timeout_default);
+	return $self->wait($PostgreSQL::Test::Utils::timeout_default) // croak 'no answer' unless defined $timeout;
+	my $until = time + $timeout;
 	while (1)
 	{
 		if ($self->{buffer} =~ s/^(.*?)\Q$self->{mark}\E\n//s)
@@ -640,8 +644,7 @@ sub wait
 		{
 			my $answer = $self->{buffer};
 			$self->{buffer} = '';
-			chomp $answer;
-			return $answer;
+			return with_lost_connection($answer);
 		}
 		my $left = $until - time;
 		return if $left <= 0 && !$self->{select}->can_read(0);
@@ -655,7 +658,7 @@ sub query
 {
 	my ($self, $sql, $timeout) = @_;
 	$self->send($sql);
-	return $self->wait($timeout) // croak "no answer to: $sql";
+	return $self->wait($timeout // $PostgreSQL::Test::Utils::timeout_default) // croak "no answer to: $sql";
 }
 
 # Has the statement answered, and with something that matches $pattern, if there is one? Does not wait.
@@ -664,7 +667,7 @@ sub answered
 	my ($self, $pattern) = @_;
 	my $answer = $self->wait(0);
 	return 0 unless defined $answer;
-	$self->{buffer} = "$answer\n$self->{mark}\n$self->{buffer}" unless $self->{ended};
+	$self->{buffer} = "$answer\n$self->{mark}\n$self->{buffer}";
 	return !$pattern || $answer =~ $pattern ? 1 : 0;
 }
 

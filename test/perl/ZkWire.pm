@@ -32,7 +32,18 @@ use IO::Socket::UNIX;
 use List::Util qw(any);
 use Time::HiRes qw(time sleep);
 
-our @EXPORT_OK = qw(query_directly);
+our @EXPORT_OK = qw(query_directly with_lost_connection);
+
+# psql's exit status if it could not connect, or has lost its connection.
+use constant PSQL_BAD_CONNECTION => 2;
+
+# Return the output of a connection that has ended, with an error line added. The server's last message
+# says FATAL, if there is one at all. A check that looks for ERROR would take either case for success.
+sub with_lost_connection
+{
+	my ($output) = @_;
+	return ($output =~ s/(?<=[^\n])\z/\n/r) . 'ERROR:  08006: the connection has ended';
+}
 
 # new($node, %options): database, name (application_name), and timeout (for an answer; 0 is none).
 # Dies if the server refuses the connection or asks for a password.

@@ -106,7 +106,7 @@ my %block = named_blocks('doc/job-rules.md');
 $s->query(register('vacuum', 'retry'));
 like($s->query(run_due('vacuum', $_)), qr/ERROR:  25001: .*HINT: .*zklock-run/s, "$_: the error has a hint")
   foreach 'VACUUM', 'REINDEX DATABASE postgres', 'DO $$ BEGIN VACUUM; END $$';
-unlike($s->query(run_due('vacuum', 'SELECT; SET TRANSACTION ISOLATION LEVEL SERIALIZABLE')), qr/zklock-run/, 'another 25001 has not');
+unlike($s->query(run_due('vacuum', 'SELECT; SET TRANSACTION ISOLATION LEVEL SERIALIZABLE')), qr/zklock-run|08006/, 'another 25001 has not');
 sql($node, 'CREATE TABLE invoice (n int); ' . $block{'vacuum-schedule'} . q{SELECT zk_job_add_tick('vacuum/invoice')});
 {
 	local @ENV{qw(PGHOST PGPORT)} = ($node->host, $node->port);

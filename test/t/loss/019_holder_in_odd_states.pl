@@ -145,11 +145,11 @@ foreach my $track ('on', 'off')
 		my $wire = ZkWire->new($node_a);
 		my $other = ZkTest::Session->new($node_b);
 		$wire->query($_) foreach "SET track_activities = $track", 'SET zklock.idle_loss = doom', "SELECT zk_lock_acquire('$lock')", 'BEGIN';
-		$wire->call($lo_creat, 131072);
+		like($wire->call($lo_creat, 131072)->{rows}[0] // 'none', qr/^[1-9]\d*$/, "$lock: a large object is made");
 		lose($zk, $lock, $node_a);
 		$other->query("SELECT zk_lock_acquire('$lock'), zk_lock_release('$lock')");
 		$wire->query("SELECT $way('$lock')");
-		$wire->query('COMMIT');
+		is($wire->query('COMMIT')->{status}, 'I', "$lock: the connection survives its COMMIT");
 		is($node_a->safe_psql('postgres', 'SELECT count(*) FROM pg_largeobject_metadata'), 0, "$lock: what it made does not commit");
 		$wire->close;
 		$other->quit;

@@ -204,9 +204,12 @@ foreach my $statement ('ROLLBACK', q{SELECT zk_lock_release('backend')})
 # "Seen 0 ms ago" would be told by whoever looks late.
 {
 	my $session = ZkTest::Session->new($node);
+	my $before = time;
 	acquire_and_lose($session);
 	sleep 1.2;
-	like($session->query('SELECT 1'), qr/was deleted; this was detected 1[2-9]\d\d ms ago/, 'the detail says when it was lost, and not when somebody looked');
+	my ($ago) = $session->query('SELECT 1') =~ /was deleted; this was detected (\d+) ms ago/;
+	cmp_ok($ago // 0, '>=', 1200, 'the detail says when it was lost, and not when somebody looked');
+	cmp_ok($ago // 0, '<=', 1000 * (time - $before) + 1, 'and not a time before the loss');
 	$session->query('SELECT zk_lock_release_all()');
 	$session->quit;
 }
