@@ -25,6 +25,8 @@ PG_MODULE_MAGIC;
 
 PG_FUNCTION_INFO_V1(swallow_blind);
 PG_FUNCTION_INFO_V1(swallow_forever);
+PG_FUNCTION_INFO_V1(convert_cancel);
+PG_FUNCTION_INFO_V1(retry_forever);
 
 /*
  * Run a prepared statement in a subtransaction. Returns 0, or the SQLSTATE of the error, which
@@ -109,4 +111,28 @@ swallow_forever(PG_FUNCTION_ARGS)
 
 	for (;;)
 		(void) try_plan(plan);
+}
+
+/* Catch the cancel of a statement, and raise another error instead, as PL/Perl does. */
+Datum
+convert_cancel(PG_FUNCTION_ARGS)
+{
+	(void) try_plan(prepare("SELECT pg_sleep(3600)"));
+	elog(ERROR, "something else");
+}
+
+/* A procedure that catches every error, and rolls its transaction back. */
+Datum
+retry_forever(PG_FUNCTION_ARGS)
+{
+	SPIPlanPtr	plan;
+
+	(void) SPI_connect_ext(SPI_OPT_NONATOMIC);
+	plan = SPI_prepare("SELECT pg_sleep(3600)", 0, NULL);
+	for (;;)
+	{
+		(void) try_plan(plan);
+		SPI_rollback();
+		pg_usleep(50000);
+	}
 }

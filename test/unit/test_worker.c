@@ -124,6 +124,9 @@ test_ending_waits_for_commits(void)
 	CHECK_INT(pg_atomic_read_u64(&zkl_shared->health.expiries), 0, "no_end_while_a_commit_is_past_its_check");
 	turn();
 	CHECK_INT(pg_atomic_read_u64(&zkl_shared->health.expiries), 0, "however often it is looked");
+	zkl_deadline_advance_ending(zkl_now() + ZKL_MS(3600 * 1000));
+	turn();
+	CHECK_INT(pg_atomic_read_u64(&zkl_shared->health.expiries), 0, "the session does not end however long the commit takes");
 	pg_atomic_fetch_and_u32(&zkl_shared->entries[0].flags, ~ZKL_FLAG_COMMITTING);
 	turn();
 	turn();

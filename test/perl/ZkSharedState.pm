@@ -1,0 +1,153 @@
+# ZkSharedState - show a lapse or a loss to a holder at an exact point, with test/faults/shared_state.c.
+#
+#	start_server($zk);
+#	steps('a lapse fails the next statement', ['other: SELECT set_lease(-1)', 'SELECT 1'], 'ERROR ZK001');
+#
+# Each case has a new connection that holds the backend-level lock "x", with zklock.idle_loss = doom. The
+# worker is stopped meanwhile, so that it does not write the lease word.
+#
+# Copyright (c) 2026, zklock developers
+
+package ZkSharedState;
+
+use strict;
+use warnings;
+
+use Carp;
+use Exporter 'import';
+use PostgreSQL::Test::Utils ();
+use Test::More;
+use ZkTest;
+use ZkWire;
+
+our @EXPORT_OK = qw(start_server restart_behind_library steps);
+
+my ($node, $library, $other, $worker, $word);
+
+# Run a statement in the second connection, and return its first value.
+sub other
+{
+	my ($statement) = @_;
+	my $answer = $other->query($statement);
+	croak "$statement: $answer->{message}" if $answer->{error};
+	return $answer->{rows}[0];
+}
+
+sub connect_other
+{
+	$other = ZkWire->new($node);
+	$worker = worker_of($node);
+	return;
+}
+
+# start_server($zk, $conf): returns a server that has the library's functions.
+sub start_server
+{
+	my ($zk, $conf) = @_;
+	$node = zk_server('a', $zk, conf => "zklock.session_timeout = 40s\nautovacuum = off\n" . ($conf // ''));
+	$library = shared_library('shared_state');
+	sql($node, 'ALTER DATABASE postgres SET test.shared_size = ' . sql($node, q{SELECT size FROM pg_shmem_allocations WHERE name = 'zklock'}));
+	connect_other();
+	other("CREATE FUNCTION get_lease_word() RETURNS bigint LANGUAGE c AS '$library'");
+	other("CREATE FUNCTION $_ RETURNS boolean LANGUAGE c AS '$library'")
+	  foreach 'set_lease_word(bigint)', 'set_lease(left_ms int, lapses int = 0, sessions int = 0)', 'set_lease_at_commit(left_ms int)',
+	  'mark_lost(name text, counted boolean = true)', 'is_committing(name text)', 'ignore_timer()';
+	return $node;
+}
+
+# Restart the server with another library preloaded before zklock.
+sub restart_behind_library
+{
+	my ($first) = @_;
+	$node->append_conf('postgresql.conf', "shared_preload_libraries = '$first, zklock'");
+	$node->restart;
+	wait_for_lease($node);
+	connect_other();
+	return;
+}
+
+sub stop_worker
+{
+	kill 'STOP', $worker;
+	poll_until(sub { process_state($worker) eq 'T' }) // croak 'the worker does not stop';
+	$word = other('SELECT get_lease_word()');
+	return;
+}
+
+sub resume_worker
+{
+	other("SELECT set_lease_word($word)") if defined $word;
+	undef $word;
+	kill 'CONT', $worker;
+	return;
+}
+
+# Return the notices, and then "ERROR" or "FATAL" with the SQLSTATE, or else the first value.
+sub outcome
+{
+	my ($answer) = @_;
+	my $failure = $answer->{ended} ? 'FATAL' : $answer->{error} && 'ERROR';
+	return join ', ', ($answer->{reports}{N} // '') =~ /^NOTICE:  (.*)/mg, $failure ? "$failure " . ($answer->{error} // '') : $answer->{rows}[0] // 'ok';
+}
+
+# The steps that are not plain statements of the holder. Each gets the holder and the text after the colon.
+my %actions = (
+	# a statement in another connection
+	other => sub { return other($_[1]) // 'ok' },
+
+	# a statement that must fail
+	fails => sub { return outcome($_[0]->query($_[1])) =~ /^ERROR/ ? 'ok' : 'ERROR was expected' },
+
+	# a statement whose answer is not awaited; one that also lacks its Sync; one for which only Bind is sent
+	send => sub { $_[0]->put('Q', "$_[1]\0"); $_[0]->transmit; return 'ok' },
+	pipeline => sub { $_[0]->parse('', $_[1]); $_[0]->bind('', ''); $_[0]->execute('', 0); return outcome($_[0]->flush) },
+	bind => sub { $_[0]->parse('', $_[1]); $_[0]->bind('open', ''); return outcome($_[0]->sync) },
+
+	# executes what was bound
+	execute => sub { $_[0]->execute('open', 0); return outcome($_[0]->sync) },
+
+	# a function without arguments, by the fast path
+	call => sub { return outcome($_[0]->call(other("SELECT '$_[1]'::regproc::oid"))) },
+
+	# waits until the holder has that wait event, or one of that type
+	until => sub {
+		my $query = "SELECT '$_[1]' IN (wait_event, wait_event_type) FROM pg_stat_activity WHERE pid = $_[0]{pid}";
+		return defined poll_until(sub { other('SELECT pg_stat_clear_snapshot()'); (other($query) // '') eq 't' }) ? 'ok' : 'ERROR in the wait';
+	},
+
+	# the answer to "send"; the end of the backend, without reading its output
+	answer => sub { return eval { outcome($_[0]->answer('Z')) } // 'no answer' },
+	exits => sub { my $pid = $_[0]{pid}; return defined poll_until(sub { !kill 0, $pid }) ? 'exits' : 'stays' },
+
+	# restores the lease, and lets the worker run; stops it again
+	resume => sub { resume_worker(); return 'ok' },
+	stop => sub { stop_worker(); return 'ok' });
+
+# steps($name, \@steps, $expected): one test. The last step must have the expected outcome, and no
+# earlier one may fail. A step is a statement of the holder, or "ACTION:" or "ACTION: TEXT".
+sub steps
+{
+	my ($name, $steps, $expected) = @_;
+	my $holder = ZkWire->new($node, timeout => $PostgreSQL::Test::Utils::timeout_default);
+	my $first = $holder->query(q{SET zklock.idle_loss = doom; SELECT pg_backend_pid(); SELECT zk_lock_acquire('x')});
+	croak $first->{message} if $first->{error};
+	$holder->{pid} = $first->{rows}[0];
+	stop_worker();
+
+	my $outcome;
+	foreach my $i (0 .. $#$steps)
+	{
+		my ($action, $text) = $steps->[$i] =~ /^([a-z]+): ?(.*)/s;
+		$outcome = $action ? $actions{$action}->($holder, $text) : outcome($holder->query($steps->[$i]));
+		next if $i == $#$steps || $outcome !~ /ERROR|FATAL/;
+		$outcome = "$steps->[$i]: $outcome";
+		last;
+	}
+	$holder->close;
+	other("ROLLBACK; SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid = $holder->{pid}");
+	resume_worker();
+	local $Test::Builder::Level = $Test::Builder::Level + 1;
+	return is($outcome, $expected, $name);
+}
+
+1;

@@ -1,0 +1,187 @@
+# Each check of fencing refuses by itself, in the extension and in the plain SQL target. Each case starts
+# with the mark of "r" at 41, and has the few statements that reach one check.
+#
+# Either coordinator will do.
+
+use strict;
+use warnings;
+
+use Test::More;
+use ZkTarget qw(start_plain_server create_database install_target);
+use ZkTest;
+
+my $node = start_plain_server('a', "autovacuum = off\nclient_min_messages = warning");
+create_database($node, 'file');
+install_target($node, 'file');
+sql($node, 'CREATE EXTENSION zklock; CREATE ROLE stranger');
+my ($side, $one, $two);
+
+sub outcome { my ($answer) = @_; return $answer =~ /ERROR:  (\w{5})/ ? $1 : $answer =~ /^([tf])\z/m ? $1 : 'ok'; }
+sub present { my ($token) = @_; return "SELECT zk_fence_check('r', $token);"; }
+sub stamp { my (@tokens) = @_; return 'INSERT INTO stamped VALUES ' . join(', ', map { "($_)" } @tokens) . ';'; }
+sub once { my ($day, $token) = @_; return "SELECT zk_fence_once('r', '2020-01-0${day}Z', $token);"; }
+
+# check($name, $expected, @steps): the last step must have that outcome, and no other may fail. A step is text
+# for the first connection, or a reference to text for the second. In [$statements, $end], the statements
+# of the first must wait for the second, which then runs $end.
+sub check
+{
+	my ($name, $expected, @steps) = @_;
+	my $outcome = outcome($two->query(q{SELECT zk_fence_reset('r'), zk_fence_once_reset('r');} . stamp(41)));
+	foreach my $step (@steps)
+	{
+		if ($outcome =~ /\d/)
+		{
+			$outcome = "$outcome in an earlier step";
+			last;
+		}
+		if (ref $step eq 'ARRAY')
+		{
+			$one->send($step->[0]);
+			my $has_waited = waits_behind_others($two, $one);
+			$two->query($step->[1]);
+			$outcome = outcome($one->wait) . ($has_waited ? '' : ' without a wait');
+			next;
+		}
+		$outcome = outcome(ref $step ? $two->query($$step) : $one->query($step));
+	}
+	$_->query('ROLLBACK') foreach $one, $two;
+	return is($outcome, $expected, "$side: $name");
+}
+
+my ($write, $require) = ('INSERT INTO plain VALUES (1);', 'INSERT INTO required VALUES (1);');
+my $snapshot = 'BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1';
+
+sub check_tokens
+{
+	check('an equal token passes', 'ok', present(41));
+	check('a lower token is refused', 'ZK002', present(40));
+	check('a higher token raises the mark', 'ZK002', present(42), present(41));
+	check('each row is compared', 'ZK002', stamp(41, 40));
+	check('zero is no token', '22023', q{SELECT zk_fence_reset('r')}, present(0));
+	check('zero is no token in the transaction of a reset', '22023', q{BEGIN; SELECT zk_fence_reset('r')}, stamp(0));
+	check('null is no token', 'ZK004', stamp('NULL'));
+	check('a reset sets the mark', 'ZK002', q{SELECT zk_fence_reset('r', 50)}, present(49));
+	check('a reset withdraws a pass', 'ZK002', 'BEGIN;' . stamp(41) . q{SELECT zk_fence_reset('r', 50)}, stamp(41));
+	check('a rolled-back pass is compared again', 'ZK002', 'BEGIN; SAVEPOINT s;' . stamp(41) . 'ROLLBACK TO s', \present(42), stamp(41));
+	check('a released savepoint keeps its pass', 'ZK002', 'BEGIN;' . stamp(41) . 'SAVEPOINT s;' . stamp(42) . 'RELEASE s', stamp(41));
+	check('a checked column needs a presented token', 'ZK004', 'INSERT INTO checked VALUES (41)');
+	check('a checked column needs the same token', 'ZK004', 'BEGIN;' . present(41), 'INSERT INTO checked VALUES (42)');
+	check('an unchanged token must be presented', 'ZK004', 'UPDATE stamped SET n = 1 WHERE token = 41');
+	check('an unchanged token must be the presented one', 'ZK004', 'BEGIN;' . present(42), 'UPDATE stamped SET n = 1 WHERE token = 41');
+	foreach my $case ([ 'a guard' => $write ], [ zk_fence_require => $require ])
+	{
+		my ($what, $statement) = @$case;
+		check("$what accepts a presented token", 'ok', 'BEGIN;' . present(41), $statement);
+		check("$what needs a token", 'ZK004', $statement);
+		check("$what ignores the previous transaction", 'ZK004', present(41), $statement);
+		check("$what ignores it after a pass too", 'ZK004', present(41), 'BEGIN;' . stamp(41), $statement);
+		check("$what ignores another resource", 'ZK004', q{BEGIN; SELECT zk_fence_check('other', 41)}, $statement);
+		check("$what ignores a rolled-back savepoint", 'ZK004', 'BEGIN; SAVEPOINT s;' . present(41) . 'ROLLBACK TO s', $statement);
+		check("$what ignores a token before a reset", 'ZK004', 'BEGIN;' . present(41) . q{SELECT zk_fence_reset('r', 41)}, $statement);
+		check("$what compares a presented token again", 'ZK002', 'BEGIN;' . present(41) . stamp(42), $statement);
+	}
+	check('the mark is compared again within a statement', 'ZK002', q{INSERT INTO stamped SELECT 41, 0 UNION ALL SELECT 41, length(present(42))});
+	check('so it is for a guard without a column', 'ZK002', 'BEGIN;' . present(41), 'INSERT INTO each_row SELECT 0 UNION ALL SELECT stamps(42)');
+	check("a view's owner cannot use the token", '42501', 'BEGIN;' . present(41), 'REFRESH MATERIALIZED VIEW writing');
+	return;
+}
+
+sub check_waits
+{
+	check('an equal token waits for a writer', 'ok', \('BEGIN;' . stamp(41)), [ present(41), 'COMMIT' ]);
+	check('a lower token waits, and is refused', 'ZK002', \('BEGIN;' . present(42)), [ stamp(41), 'COMMIT' ]);
+	check('the first writers of a resource take turns', 'ZK002', \q{BEGIN; SELECT zk_fence_check('new', 2)}, [ q{SELECT zk_fence_check('new', 1)}, 'COMMIT' ]);
+	check('a writer locks the row of the mark', 'ok', \('BEGIN;' . stamp(41)), [ q{UPDATE zk_fence SET token = token WHERE resource = 'r'}, 'COMMIT' ]);
+	check('a reset waits for the first writer', 'ok', \q{BEGIN; SELECT zk_fence_check('newer', 2)}, [ q{SELECT zk_fence_reset('newer')}, 'COMMIT' ]);
+	return;
+}
+
+sub check_snapshots
+{
+	my $former = \('BEGIN;' . stamp(41));
+	my $late_former = \('BEGIN; SELECT pg_advisory_xact_lock(1);' . stamp(41));
+	my $late = 'length(pg_advisory_xact_lock(1)::text || present(42))';
+	check('a check alone may miss the former holder', 'ok', $former, [ present(42), 'COMMIT' ]);
+	check('a write must not', '40001', $former, [ stamp(42), 'COMMIT' ]);
+	check("$_ must not", '40001', $former, [ $_, 'COMMIT' ])
+	  foreach q{SELECT zk_fence_check('r', 42) FROM stamped}, q{SELECT zk_fence_check('r', 42), (SELECT count(*) FROM stamped)},
+	  q{SELECT zk_fence_check('r', 42), reads()}, q{SELECT zk_fence_check('r', 42) WHERE reads() >= 0},
+	  q{SELECT zk_fence_once('r', now(), 42) FROM stamped};
+	check('a write after a separate check in the same statement must not', '40001', $late_former, [ stamp("42 + $late"), 'COMMIT' ]);
+	check('nor one that calls zk_fence_require', '40001', $late_former, [ "INSERT INTO required VALUES ($late)", 'COMMIT' ]);
+	check('REPEATABLE READ must not miss the former holder', '40001', $snapshot, \stamp(41), present(42));
+	check('REPEATABLE READ must not after the mark was raised', '40001', $snapshot, \(stamp(41) . present(42)), present(42));
+	check('a statement must not after the mark was raised', '40001', \'SELECT pg_advisory_lock(1)',
+		[ stamp('42 + length(pg_advisory_xact_lock(1)::text)'), stamp(41) . present(42) . 'SELECT pg_advisory_unlock(1)' ]);
+	check('a statement must not miss the transaction that raised its own token', '40001', \'SELECT pg_advisory_lock(1)',
+		[ stamp('42 + length(pg_advisory_xact_lock(1)::text)'), 'BEGIN;' . stamp(41) . present(42) . 'COMMIT; SELECT pg_advisory_unlock(1)' ]);
+	check('a statement must not miss a reset', '40001', \'SELECT pg_advisory_lock(1)',
+		[ stamp('41 + length(pg_advisory_xact_lock(1)::text)'), q{SELECT zk_fence_reset('r', 41); SELECT pg_advisory_unlock(1)} ]);
+	check('a reset must not miss a writer', '40001', $snapshot, \stamp(41), q{SELECT zk_fence_reset('r')});
+	return;
+}
+
+sub check_ticks
+{
+	check('a later tick passes', 't', once(2, 41), once(3, 41));
+	check('the same tick does not pass twice', 'f', once(2, 41), once(2, 42));
+	check('an earlier tick does not pass', 'f', once(2, 41), once(1, 42));
+	check('a tick needs a current token', 'ZK002', once(2, 40));
+	check('a future tick is refused', '22023', q{SELECT zk_fence_once('r', now() + '5 min', 41)});
+	check('a reset of the mark keeps the tick', 'f', once(2, 41), q{SELECT zk_fence_reset('r')}, once(2, 41));
+	check('the view compares a token', 'ZK002', q{INSERT INTO zk_fence_remote VALUES ('r', 40)});
+	check('the view compares a tick', 'f', once(2, 41), q{INSERT INTO zk_fence_remote VALUES ('r', 41, '2020-01-02Z') RETURNING passed});
+	check('the view tells a new transaction', 'f', present(41), q{INSERT INTO zk_fence_remote VALUES ('r', 41, NULL, true) RETURNING passed});
+	check('the view needs the privilege on the function', '42501', 'BEGIN; GRANT INSERT ON zk_fence_remote TO stranger; SET ROLE stranger',
+		q{INSERT INTO zk_fence_remote VALUES ('r', 41)});
+	return;
+}
+
+# The extension has these checks in its catalog entries and in C. 091 and 270 test them.
+sub check_objects_of_file
+{
+	foreach my $case (
+		[ 'a function that PUBLIC can execute' => 'GRANT EXECUTE ON FUNCTION zk_fence_reset TO PUBLIC' ],
+		[ 'an object of another role' => 'ALTER TABLE zk_fence_writer OWNER TO stranger; GRANT ALL ON zk_fence_writer TO owner' ],
+		[ 'a trigger that can discard a mark' => 'CREATE TRIGGER t BEFORE UPDATE ON zk_fence FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()' ])
+	{
+		check("$case->[0] disables a check", '55000', "BEGIN; $case->[1]", present(42));
+		check("$case->[0] disables a guard", '55000', "BEGIN; $case->[1]", stamp(42));
+	}
+	check('a grant does not permit changing a mark', '42501', 'BEGIN; GRANT ALL ON zk_fence TO stranger; SET ROLE stranger', 'UPDATE zk_fence SET token = 0');
+	return;
+}
+
+foreach my $database (qw(postgres file))
+{
+	$side = $database eq 'file' ? 'file' : 'extension';
+	($one, $two) = map { ZkTest::Session->new($node, database => $database) } 1, 2;
+	is($one->query(<<'END'), '', "$side: the tables are made");
+CREATE TABLE plain (n int);
+CREATE TABLE each_row (n int);
+CREATE TABLE required (n int);
+CREATE TABLE stamped (token bigint, n int);
+CREATE TABLE checked (token bigint);
+CREATE FUNCTION require() RETURNS trigger STABLE LANGUAGE plpgsql AS $$ BEGIN PERFORM zk_fence_require('r'); RETURN NEW; END $$;
+CREATE FUNCTION present(token bigint) RETURNS text LANGUAGE plpgsql AS $$ BEGIN PERFORM zk_fence_check('r', token); RETURN ''; END $$;
+CREATE FUNCTION reads() RETURNS bigint STABLE LANGUAGE plpgsql AS $$ BEGIN RETURN (SELECT count(*) FROM stamped); END $$;
+CREATE FUNCTION stamps(bigint) RETURNS int LANGUAGE plpgsql AS $$ BEGIN INSERT INTO stamped VALUES ($1); RETURN 1; END $$;
+CREATE FUNCTION writes() RETURNS int LANGUAGE plpgsql AS $$ BEGIN INSERT INTO public.plain VALUES (1); RETURN 1; END $$;
+CREATE MATERIALIZED VIEW writing AS SELECT writes() WITH NO DATA;
+CREATE TRIGGER guard BEFORE INSERT ON plain EXECUTE FUNCTION zk_fence_guard('r');
+CREATE TRIGGER guard BEFORE INSERT ON each_row FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('r');
+CREATE TRIGGER guard BEFORE INSERT ON required FOR EACH ROW EXECUTE FUNCTION require();
+CREATE TRIGGER guard BEFORE INSERT OR UPDATE ON stamped FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('r', 'token');
+CREATE TRIGGER guard BEFORE INSERT ON checked FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('r', 'token', 'checked')
+END
+	check_tokens();
+	check_waits();
+	check_snapshots();
+	check_ticks();
+	check_objects_of_file() if $side eq 'file';
+	$_->quit foreach $one, $two;
+}
+
+$node->stop;
+done_testing();

@@ -1,0 +1,176 @@
+# Each check of the guard refuses by itself. The timer is off, and the lease changes at the one point where
+# only that check can notice it. 923 has the timer.
+#
+# Either coordinator will do.
+
+use strict;
+use warnings;
+
+use PostgreSQL::Test::Utils ();
+use Test::More;
+use ZkSharedState qw(start_server steps);
+use ZkTest;
+
+my $node = start_server(coordinator(tick => 2000)->start, "max_prepared_transactions = 2\nwal_writer_delay = 10s");
+my ($host, $port) = ($node->host, $node->port);
+sql($node, <<"END");
+CREATE TABLE work (what text);
+CREATE TABLE far (what text);
+CREATE EXTENSION postgres_fdw;
+CREATE SERVER self FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '$host', port '$port', dbname 'postgres');
+CREATE USER MAPPING FOR CURRENT_USER SERVER self;
+CREATE FOREIGN TABLE remote (what text) SERVER self OPTIONS (table_name 'far');
+CREATE FUNCTION folded() RETURNS int IMMUTABLE LANGUAGE plpgsql AS \$\$ BEGIN RAISE NOTICE 'the function runs'; RETURN 1; END \$\$;
+CREATE FUNCTION noisy() RETURNS trigger LANGUAGE plpgsql AS \$\$ BEGIN RAISE NOTICE 'the trigger runs'; RETURN NULL; END \$\$;
+CREATE TABLE deferred (what text);
+CREATE CONSTRAINT TRIGGER noisy AFTER INSERT ON deferred INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION noisy();
+CREATE DATABASE victim;
+BEGIN; INSERT INTO work VALUES ('prepared'); PREPARE TRANSACTION 'p';
+END
+
+my $lost = 'ERROR ZK001';
+my $write = q{INSERT INTO work VALUES ('written')};
+my $held = q{SELECT zk_lock_is_held('x')};
+my $margin = q{SET zklock.commit_margin = '10s'};
+my %event = (
+	'a lapse' => 'set_lease(-1)',
+	'a lapse that is over' => 'set_lease(30000, lapses => 1)',
+	'a new session' => 'set_lease(30000, sessions => 1)',
+	'a loss' => q{mark_lost('x')});
+my ($lapse, $past_lapse, $new_session, $loss) = map { "other: SELECT $event{$_}" } 'a lapse', 'a lapse that is over', 'a new session', 'a loss';
+
+sub check
+{
+	my ($name, $steps, $expected) = @_;
+	return steps($name, [ 'SELECT ignore_timer()', @$steps ], $expected // $lost);
+}
+
+# A transaction that relies on the lock
+foreach my $what (sort keys %event)
+{
+	my @before = ("BEGIN; $write", "other: SELECT $event{$what}");
+	check("$what: a statement fails", [ @before, 'SELECT 1' ]);
+	check("$what: COMMIT fails", [ @before, 'COMMIT' ]);
+	check("$what: the lock is not held", [ @before, $held ], 'f');
+	check("$what: there is no token", [ @before, q{SELECT zk_fencing_token('x')} ]);
+	check("$what: a release does not save the transaction", [ @before, q{SELECT zk_lock_release('x')}, 'COMMIT' ]);
+}
+check('a transaction that has only read does not commit', [ 'BEGIN; SELECT 1', $lapse, 'COMMIT' ]);
+check('a transaction that has done nothing commits', [ 'BEGIN', $lapse, 'COMMIT' ], 'ok');
+check('a grant makes the transaction rely on its lock',
+	[ 'resume:', q{SELECT zk_lock_release('x')}, 'BEGIN', q{SELECT zk_xact_lock_acquire('y')}, 'stop:', $past_lapse, 'SELECT 1' ]);
+check('a function that acquires a lock works under it',
+	[ 'resume:', q{SELECT zk_lock_release('x')}, 'BEGIN', q{DO $$ BEGIN PERFORM zk_xact_lock_acquire('y'); END $$}, 'stop:', $lapse, 'COMMIT' ]);
+foreach my $second (q{SELECT mark_lost('y')}, q{SELECT mark_lost('y', counted => false)})
+{
+	check("the second of two locks: $second", [ 'resume:', q{SELECT zk_lock_acquire('y')}, "BEGIN; $write", "other: $second", 'COMMIT' ]);
+}
+
+# Between transactions
+foreach my $what ('a lapse', 'a new session', 'a loss')
+{
+	check("$what while idle: the lock is not held", [ "other: SELECT $event{$what}", $held ], 'f');
+	check("$what while idle: there is no token", [ "other: SELECT $event{$what}", q{SELECT zk_fencing_token('x')} ]);
+}
+check('a lapse that is over while idle does no harm', [ $past_lapse, $write, $held ], 't');
+
+# Where a statement begins
+check('Bind is refused', [ 'BEGIN', $lapse, 'bind: SELECT 1' ]);
+check('Execute is refused', [ 'BEGIN', 'bind: SELECT 1', $lapse, 'execute:' ]);
+check('a utility statement is refused', [ 'BEGIN', $lapse, 'LOCK TABLE work' ]);
+check('the fast path is refused', [ 'BEGIN', $lapse, 'call: pg_backend_pid' ]);
+check('a function that the planner evaluates is refused', [ 'BEGIN', $lapse, 'SELECT folded()' ]);
+check('a deferred trigger is refused', [ q{BEGIN; INSERT INTO deferred VALUES ('')}, $lapse, 'COMMIT' ]);
+foreach my $inner ('PERFORM 1', 'LOCK TABLE work', q{PERFORM zk_lock_is_held('x')})
+{
+	check("$inner inside a statement is refused", [ 'BEGIN', "DO \$\$ BEGIN IF set_lease(-1) THEN $inner; RAISE NOTICE 'it goes on'; END IF; END \$\$" ]);
+}
+
+# Only a statement that does nothing but call lock functions is exempt.
+check("$_ is refused", [ 'BEGIN', $lapse, $_ ])
+  foreach "$held FROM work", "$held, (SELECT count(*) FROM work)", "$held, random()", "$held WHERE random() < 2",
+  q{SELECT zk_lock_is_held(random()::text)}, "WITH w AS ($write) $held";
+
+# The transaction stays doomed when the cause is gone.
+my @caught = ("BEGIN; $write; SAVEPOINT s", $lapse, 'fails: SELECT 1', 'ROLLBACK TO s');
+check('after ROLLBACK TO and a new lease, a statement fails', [ @caught, 'resume:', 'SELECT 1' ]);
+check('after ROLLBACK TO and a new lease, there is no token', [ @caught, 'resume:', q{SELECT zk_fencing_token('x')} ]);
+check('after ROLLBACK TO and a new lease, COMMIT fails', [ @caught, 'resume:', 'COMMIT' ]);
+my @lock_gone = ('resume:', q{SELECT zk_lock_release('x')}, "BEGIN; $write; SAVEPOINT s", q{SELECT zk_xact_lock_acquire('y')},
+	q{other: SELECT mark_lost('y')}, 'fails: SELECT 1', 'ROLLBACK TO s');
+check('after ROLLBACK TO has dropped the lock, a statement fails', [ @lock_gone, 'SELECT 1' ]);
+check('after ROLLBACK TO has dropped the lock, COMMIT fails', [ @lock_gone, 'COMMIT' ]);
+check('after ROLLBACK TO has dropped the lock, PREPARE fails', [ @lock_gone, q{PREPARE TRANSACTION 'q'} ], 'ERROR 0A000');
+check('a holder cannot PREPARE', [ "BEGIN; $write", q{PREPARE TRANSACTION 'q'} ], 'ERROR 0A000');
+check('WHEN OTHERS does not catch the refusal',
+	[q{DO $$ BEGIN IF set_lease(-1) THEN PERFORM 1; END IF; EXCEPTION WHEN OTHERS THEN RAISE NOTICE 'caught'; END $$}]);
+check('a handler for query_canceled is canceled',
+	[q{DO $$ BEGIN IF set_lease(-1) THEN PERFORM 1; END IF; EXCEPTION WHEN query_canceled THEN RAISE NOTICE 'caught'; END $$}]);
+check('a subtransaction that drops its lost lock dooms the transaction', [ 'resume:', q{SELECT zk_lock_release('x')}, <<'END' ]);
+DO $$ BEGIN
+	IF zk_xact_lock_acquire('y') > 0 AND mark_lost('y') THEN RAISE division_by_zero; END IF;
+EXCEPTION WHEN division_by_zero THEN NULL;
+END $$
+END
+
+# A write that no hook has seen
+my @unseen = ('SET track_activities = off', 'BEGIN', 'call: txid_current');
+check('an unseen write does not commit after a lapse', [ @unseen, $lapse, 'COMMIT' ]);
+check('an unseen write does not commit after a loss and a release', [ @unseen, $loss, q{SELECT zk_lock_release('x')}, 'COMMIT' ]);
+
+# A statement that ends its transaction, and goes on
+check('the next transaction of a statement relies on the lock', ["DO \$\$ BEGIN COMMIT; IF $event{'a lapse that is over'} THEN $write; END IF; END \$\$"]);
+check('the next transaction of a statement has its epoch', ["DO \$\$ BEGIN IF $event{'a lapse that is over'} THEN ROLLBACK; END IF; $write; END \$\$"]);
+check('the last transaction of a statement is checked', [q{DO $$ BEGIN COMMIT; IF set_lease(-1) THEN NULL; END IF; END $$}]);
+
+# The two checks of a commit
+my @writing = ($margin, "BEGIN; $write");
+check('with the margin left, COMMIT succeeds', [ @writing, 'SELECT set_lease_at_commit(30000)', 'COMMIT' ], 'another library commits, ok');
+check('the first check precedes other libraries', [ @writing, 'SELECT set_lease_at_commit(30000)', 'other: SELECT set_lease(9000)', 'COMMIT' ]);
+check('the last check has the whole margin', [ @writing, 'SELECT set_lease_at_commit(9999)', 'COMMIT' ], "another library commits, $lost");
+check('notifications add to the margin',
+	[ @writing, q{SELECT count(pg_notify('c', n || repeat('x', 7000))) FROM generate_series(1, 7000) n}, 'SELECT set_lease_at_commit(10400)', 'COMMIT' ],
+	"another library commits, $lost");
+check('a loss just before the mark fails the commit', [ @writing, q{other: SELECT mark_lost('x', counted => false)}, 'COMMIT' ]);
+check('a commit removes its mark', [ $write, q{other: SELECT is_committing('x')} ], 'f');
+check('a commit under a lock is flushed', [ 'SET synchronous_commit = off', "BEGIN; $write", q{SELECT set_config('test.lsn', pg_current_wal_insert_lsn()::text, false)},
+	q{COMMIT; SELECT pg_current_wal_flush_lsn() > current_setting('test.lsn')::pg_lsn} ], 't');
+check('a remote commit needs more of the lease', [ $margin, q{BEGIN; INSERT INTO remote VALUES ('')}, 'SELECT set_lease(10099); COMMIT' ]);
+check('so does the first one of a connection, in a procedure',
+	[ $margin, q{DO $$ BEGIN INSERT INTO remote VALUES (''); IF set_lease(9000) THEN COMMIT; END IF; END $$} ]);
+is(sql($node, 'SELECT count(*) FROM far'), 0, 'the foreign server has committed neither');
+
+# What no rollback undoes
+my $space = PostgreSQL::Test::Utils::tempdir();
+check("$_ needs a second more", [ $margin, 'other: SELECT set_lease(10999)', s/HERE/'$space'/r ])
+  foreach 'ALTER SYSTEM SET work_mem = 12345', 'ALTER DATABASE victim SET TABLESPACE pg_default', 'CREATE DATABASE victim', 'DROP DATABASE missing',
+  'CREATE TABLESPACE pg_reserved LOCATION HERE', 'DROP TABLESPACE missing', q{CREATE SUBSCRIPTION s CONNECTION 'invalid' PUBLICATION p},
+  'ALTER SUBSCRIPTION missing DISABLE', 'DROP SUBSCRIPTION missing';
+check('DROP DATABASE checks again after its wait',
+	[ $margin, q{other: BEGIN; COMMENT ON DATABASE victim IS ''}, 'send: DROP DATABASE victim', 'until: Lock', 'other: SELECT set_lease(10999); ROLLBACK', 'answer:' ]);
+foreach my $end ('COMMIT', 'ROLLBACK')
+{
+	check("$end PREPARED needs the margin", [ $margin, 'other: SELECT set_lease(9999)', "$end PREPARED 'p'" ]);
+	check("$end PREPARED fails after a loss just before the mark", [ q{other: SELECT mark_lost('x', counted => false)}, "$end PREPARED 'p'" ]);
+}
+check('a failed COMMIT PREPARED removes its mark', [ 'BEGIN; SAVEPOINT s', q{fails: COMMIT PREPARED 'p'}, q{other: SELECT is_committing('x')} ], 'f');
+check('a refused COMMIT PREPARED removes its mark',
+	[ 'BEGIN; SAVEPOINT s', q{other: SELECT mark_lost('x', counted => false)}, q{fails: COMMIT PREPARED 'p'}, q{other: SELECT is_committing('x')} ], 'f');
+check('with a current lease, COMMIT PREPARED succeeds', [q{COMMIT PREPARED 'p'}], 'ok');
+is(sql($node, q{SELECT count(*) FROM pg_database WHERE datname = 'victim'}), 1, 'the database is still there');
+
+# The functions of fencing and of ticks check the lease themselves.
+sql($node, <<'END');
+CREATE TABLE ledger (token bigint, what text);
+CREATE TRIGGER guard BEFORE INSERT ON ledger FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('other');
+CREATE TABLE kept (token bigint, what text);
+INSERT INTO kept VALUES (1);
+CREATE TRIGGER guard BEFORE UPDATE ON kept FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('other', 'token');
+END
+my $present = q{BEGIN; SELECT zk_fence_check('other', 1)};
+check('zk_fence_check is refused in a running statement', [ 'BEGIN', q{SELECT set_lease(-1), zk_fence_check('other', 1)} ]);
+check('a guard is refused in a running statement', [ $present, 'INSERT INTO ledger VALUES (1, set_lease(-1))' ]);
+check('a guard of an unchanged token is refused in a running statement', [ $present, 'UPDATE kept SET what = set_lease(-1)' ]);
+
+$node->stop;
+done_testing();

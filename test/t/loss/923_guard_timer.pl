@@ -1,0 +1,81 @@
+# The guard's timer ends a holder by itself, in each state. The worker is stopped, so it sends no signal.
+#
+# Either coordinator will do.
+
+use strict;
+use warnings;
+
+use Test::More;
+use ZkSharedState qw(start_server restart_behind_library steps);
+use ZkTest;
+
+my $node = start_server(coordinator(tick => 2000)->start);
+my ($gate, $swallow, $slow) = map { shared_library($_) } qw(gate swallow slow_callbacks);
+sql($node, <<"END");
+CREATE TABLE work (what text);
+CREATE TABLE once (n int UNIQUE DEFERRABLE INITIALLY DEFERRED);
+CREATE FUNCTION gate_notify() RETURNS void LANGUAGE c AS '$gate';
+CREATE FUNCTION convert_cancel() RETURNS void LANGUAGE c AS '$swallow';
+CREATE PROCEDURE retry_forever() LANGUAGE c AS '$swallow';
+CREATE FUNCTION sleeps() RETURNS trigger LANGUAGE plpgsql AS \$\$
+BEGIN
+	IF pg_sleep(3600) IS NULL THEN NULL; END IF;
+	RETURN NULL;
+END \$\$;
+CREATE TABLE deferred (what text);
+CREATE CONSTRAINT TRIGGER sleeps AFTER INSERT ON deferred INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION sleeps();
+CREATE TABLE after (what text);
+CREATE TRIGGER sleeps AFTER INSERT ON after FOR EACH ROW EXECUTE FUNCTION sleeps();
+END
+
+my ($lost, $ended) = ('ERROR ZK001', 'FATAL ZK001');
+my $write = q{INSERT INTO work VALUES ('written')};
+my $terminate = 'SET zklock.idle_loss = terminate';
+my $lapse = 'other: SELECT set_lease(-1)';
+my @sleeping = ('send: SELECT pg_sleep(3600)', 'until: PgSleep');
+
+steps("a statement is canceled after $_->[0]", [ @sleeping, "other: SELECT $_->[1]", 'answer:' ], $lost)
+  foreach [ 'a lapse' => 'set_lease(-1)' ], [ 'a lapse that is over' => 'set_lease(30000, lapses => 1)' ], [ 'a loss' => q{mark_lost('x')} ];
+steps('the timer keeps running until the deadline', [ @sleeping, 'other: SELECT set_lease(1200)', 'answer:' ], $lost);
+steps('the loss of a second lock cancels', [ 'resume:', q{SELECT zk_lock_acquire('y')}, 'stop:', @sleeping, q{other: SELECT mark_lost('y')}, 'answer:' ], $lost);
+steps('an AFTER trigger is canceled', [ q{send: INSERT INTO after VALUES ('')}, 'until: PgSleep', $lapse, 'answer:' ], $lost);
+steps('a deferred trigger is canceled', [ q{BEGIN; INSERT INTO deferred VALUES ('')}, 'send: COMMIT', 'until: PgSleep', $lapse, 'answer:' ], $lost);
+steps('a program is interrupted', [ q{send: COPY (SELECT set_lease(300)) TO PROGRAM 'exec sleep 3600'}, 'answer:' ], $lost);
+steps('an error that replaces the cancel becomes ZK001', [ 'send: SELECT convert_cancel()', 'until: PgSleep', $lapse, 'answer:' ], $lost);
+steps('a procedure that rolls back and retries is ended', [ 'send: CALL retry_forever()', 'until: PgSleep', $lapse, 'answer:' ], $ended);
+steps('exit_on_error reports ZK001', [ 'SET exit_on_error = on', @sleeping, $lapse, 'answer:' ], $ended);
+
+# A backend that waits for its client ignores a cancel.
+steps('an idle writer is ended', [ $terminate, "BEGIN; $write", $lapse, 'answer:' ], $ended);
+steps('an idle writer is ended with ZK001 if nothing is logged', [ "$terminate; SET log_min_messages = panic", "BEGIN; $write", $lapse, 'answer:' ], $ended);
+steps('an idle reader stays', [ $terminate, 'BEGIN; SELECT 1', $lapse, 'other: SELECT pg_sleep(0.7)', 'ROLLBACK' ], 'ok');
+steps('a pipeline without its Sync is ended', [ $terminate, "pipeline: $write", $lapse, 'answer:' ], $ended);
+steps('a COPY that waits for its client is ended',
+	[ $terminate, "BEGIN; $write", 'send: COPY work FROM STDIN', 'until: ClientRead', $lapse, 'exits:' ], 'exits');
+steps('a writer whose client does not read is ended',
+	[ $terminate, "BEGIN; $write", q{send: SELECT repeat('x', 100000) FROM generate_series(1, 100000)}, 'until: ClientWrite', $lapse, 'exits:' ], 'exits');
+
+# The waits of a commit
+steps('the wait of a deferred constraint is canceled',
+	[ 'other: BEGIN; INSERT INTO once VALUES (1)', 'BEGIN; INSERT INTO once VALUES (1)', 'send: COMMIT', 'until: Lock', $lapse, 'answer:' ], $lost);
+my @notifying = ('other: BEGIN; SELECT gate_notify()', "BEGIN; $write; NOTIFY c", 'send: COMMIT', 'until: Lock');
+steps('the wait to notify precedes the mark', [ @notifying, q{other: SELECT is_committing('x')} ], 'f');
+steps('the wait to notify is canceled', [ @notifying, $lapse, 'answer:' ], $lost);
+steps('the wait for a temporary table precedes the mark', [
+	'CREATE TEMP TABLE emptied (n int) ON COMMIT DELETE ROWS', 'BEGIN; INSERT INTO emptied VALUES (1)',
+	q{other: BEGIN; DO $$ BEGIN EXECUTE format('LOCK %s IN ACCESS SHARE MODE', (SELECT oid::regclass FROM pg_class WHERE relname = 'emptied')); END $$},
+	'send: COMMIT', 'until: Lock', q{other: SELECT is_committing('x')} ], 'f');
+
+restart_behind_library($slow);
+my @behind = ("BEGIN; $write; SET LOCAL slow.pre_commit = 3600000", 'send: COMMIT', 'until: Extension');
+steps('the last check marks the entry', [ @behind, q{other: SELECT is_committing('x')} ], 't');
+steps('a library that waits after the last check is canceled', [ @behind, $lapse, 'answer:' ], 'ERROR 57014');
+
+# An abort cannot be interrupted, so this is the last case. The library registers again, in front of zklock.
+sql($node, "CREATE FUNCTION slow_register() RETURNS void LANGUAGE c AS '$slow'");
+steps('an abort releases the lock before a later library is called', [
+	'resume:', "SELECT slow_register(); LOAD '$gate'", 'SET slow.abort = 3600000', 'BEGIN', q{SELECT zk_xact_lock_acquire('y')}, 'send: ROLLBACK', 'until: Extension',
+	q{other: SELECT zk_xact_lock_acquire('y') > 0} ], 't');
+
+$node->stop('immediate');
+done_testing();
