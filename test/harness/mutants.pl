@@ -102,6 +102,8 @@ sub do_job
 	local @ENV{qw(TESTDIR TESTDATADIR TESTLOGDIR)} = map { "$directory/tree$_" } '', '/tmp_check', '/tmp_check/log';
 	local @ENV{qw(PG_CONFIG PG_TEST_PORT_DIR ZKLOCK_COORDINATOR)} = ("$bin/pg_config", "$work/ports", $job->{coordinator});
 	local $ENV{PATH} = "$directory/tree/test/harness/cached:$bin:$ENV{PATH}";
+	# Some modules find the files of the checkout by their own path.
+	local $ENV{PERL5LIB} = "$directory/tree/test/perl:$ENV{PERL5LIB}";
 	local $ENV{ZKLOCK_INITDB} = "$bin/initdb";
 
 	my ($is_right, $text) = (0, 'the patch does not apply');

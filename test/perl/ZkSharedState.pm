@@ -4,7 +4,8 @@
 #	steps('a lapse fails the next statement', ['other: SELECT set_lease(-1)', 'SELECT 1'], 'ERROR ZK001');
 #
 # Each case has a new connection that holds the backend-level lock "x", with zklock.idle_loss = doom. The
-# worker is stopped meanwhile, so that it does not write the lease word.
+# worker is stopped meanwhile, so that it does not write the lease word. The lease lasts an hour, so that
+# its end does not cover for a missing check.
 #
 # Copyright (c) 2026, zklock developers
 
@@ -71,6 +72,7 @@ sub stop_worker
 	kill 'STOP', $worker;
 	poll_until(sub { process_state($worker) eq 'T' }) // croak 'the worker does not stop';
 	$word = other('SELECT get_lease_word()');
+	other('SELECT set_lease(3600000)');
 	return;
 }
 

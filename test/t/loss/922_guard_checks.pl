@@ -34,8 +34,8 @@ my $held = q{SELECT zk_lock_is_held('x')};
 my $margin = q{SET zklock.commit_margin = '10s'};
 my %event = (
 	'a lapse' => 'set_lease(-1)',
-	'a lapse that is over' => 'set_lease(30000, lapses => 1)',
-	'a new session' => 'set_lease(30000, sessions => 1)',
+	'a lapse that is over' => 'set_lease(3600000, lapses => 1)',
+	'a new session' => 'set_lease(3600000, sessions => 1)',
 	'a loss' => q{mark_lost('x')});
 my ($lapse, $past_lapse, $new_session, $loss) = map { "other: SELECT $event{$_}" } 'a lapse', 'a lapse that is over', 'a new session', 'a loss';
 
@@ -125,8 +125,8 @@ check('the last transaction of a statement is checked', [q{DO $$ BEGIN COMMIT; I
 
 # The two checks of a commit
 my @writing = ($margin, "BEGIN; $write");
-check('with the margin left, COMMIT succeeds', [ @writing, 'SELECT set_lease_at_commit(30000)', 'COMMIT' ], 'another library commits, ok');
-check('the first check precedes other libraries', [ @writing, 'SELECT set_lease_at_commit(30000)', 'other: SELECT set_lease(9000)', 'COMMIT' ]);
+check('with the margin left, COMMIT succeeds', [ @writing, 'SELECT set_lease_at_commit(3600000)', 'COMMIT' ], 'another library commits, ok');
+check('the first check precedes other libraries', [ @writing, 'SELECT set_lease_at_commit(3600000)', 'other: SELECT set_lease(9000)', 'COMMIT' ]);
 check('the last check has the whole margin', [ @writing, 'SELECT set_lease_at_commit(9999)', 'COMMIT' ], "another library commits, $lost");
 check('notifications add to the margin',
 	[ @writing, q{SELECT count(pg_notify('c', n || repeat('x', 7000))) FROM generate_series(1, 7000) n}, 'SELECT set_lease_at_commit(10400)', 'COMMIT' ],

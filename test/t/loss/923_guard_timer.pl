@@ -35,7 +35,7 @@ my $lapse = 'other: SELECT set_lease(-1)';
 my @sleeping = ('send: SELECT pg_sleep(3600)', 'until: PgSleep');
 
 steps("a statement is canceled after $_->[0]", [ @sleeping, "other: SELECT $_->[1]", 'answer:' ], $lost)
-  foreach [ 'a lapse' => 'set_lease(-1)' ], [ 'a lapse that is over' => 'set_lease(30000, lapses => 1)' ], [ 'a loss' => q{mark_lost('x')} ];
+  foreach [ 'a lapse' => 'set_lease(-1)' ], [ 'a lapse that is over' => 'set_lease(3600000, lapses => 1)' ], [ 'a loss' => q{mark_lost('x')} ];
 steps('the timer keeps running until the deadline', [ @sleeping, 'other: SELECT set_lease(1200)', 'answer:' ], $lost);
 steps('the loss of a second lock cancels', [ 'resume:', q{SELECT zk_lock_acquire('y')}, 'stop:', @sleeping, q{other: SELECT mark_lost('y')}, 'answer:' ], $lost);
 steps('an AFTER trigger is canceled', [ q{send: INSERT INTO after VALUES ('')}, 'until: PgSleep', $lapse, 'answer:' ], $lost);
