@@ -108,6 +108,8 @@ sub check_snapshots
 	  foreach q{SELECT zk_fence_check('r', 42) FROM stamped}, q{SELECT zk_fence_check('r', 42), (SELECT count(*) FROM stamped)},
 	  q{SELECT zk_fence_check('r', 42), reads()}, q{SELECT zk_fence_check('r', 42) WHERE reads() >= 0},
 	  q{SELECT zk_fence_once('r', now(), 42) FROM stamped};
+	check('nor a check whose statement has waited before the call', '40001', $late_former,
+		[ q{SELECT zk_fence_check('r', 42 + length(pg_advisory_xact_lock(1)::text)) FROM stamped}, 'COMMIT' ]);
 	check('a write after a separate check in the same statement must not', '40001', $late_former, [ stamp("42 + $late"), 'COMMIT' ]);
 	check('nor one that calls zk_fence_require', '40001', $late_former, [ "INSERT INTO required VALUES ($late)", 'COMMIT' ]);
 	check('REPEATABLE READ must not miss the former holder', '40001', $snapshot, \stamp(41), present(42));
