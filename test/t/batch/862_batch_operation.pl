@@ -17,12 +17,14 @@ my $plain = 'CREATE TABLE item (id int PRIMARY KEY, v text)';
 my $filled = "$plain; INSERT INTO item SELECT n, 'old' FROM generate_series(1, 4) n";
 my $session = caller_session();
 my $jobs = 0;
+my $called_at;
 
 sub start_job
 {
 	my ($who, $command, $timeout) = @_;
 	my $job = 'job' . ++$jobs;
 	run('here', "SELECT zk_job_schedule('$job', '1 day', first_at => now(), timeout => @{[ $timeout // 'NULL' ]})");
+	$called_at = time;
 	$who->send("CALL zk_job_run_due('$job', \$job\$$command\$job\$)");
 	return $job;
 }
@@ -80,9 +82,8 @@ foreach my $hang (sort keys %hangs)
 		my ($cause, $error) = @$case;
 		my $answer;
 		my $in_time = ever_faster_than(1, sub {
-			my $start = time + 4;
 			my ($job, $end) = $hangs{$hang}->($cause eq 'the timeout' ? q{'4 s'} : undef);
-			$start = time if $cause ne 'the timeout';
+			my $start = $cause eq 'the timeout' ? $called_at + 4 : time;
 			cancel($session) if $cause eq 'a cancel';
 			run('here', "SELECT zk_lock_break('$job')") if $cause eq 'a lost lock';
 			$answer = $session->wait;
