@@ -126,9 +126,10 @@ foreach my $role (sort keys %batches)
 }
 cmp_ok(time - $start, '>', (270 - 200) / 5 - 1, 'after the time that the rate requires');
 
-# The timeout of a call for several locks can end while it waits, or just after.
+# The timeout of a call for several locks can end while it waits, or just after. The first call uses up
+# the allowance that has accumulated, for which a busy machine needs more than 200 ms.
 like($session{several}->query('SELECT zk_xact_locks_acquire(' . names("'late$_/'", 200) . ", timeout => '$_ ms')"), $refused, "several locks, $_ ms: 53400")
-  foreach 200, 201, 202, 400;
+  foreach 2000, 200, 201, 202, 400;
 
 # More waiters than the reserve has directories. They must not all spend the same allowance.
 my @crowd = (new_role('crowd'), map { ZkTest::Session->new($node, user => 'crowd') } 1 .. 29);
