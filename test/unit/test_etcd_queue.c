@@ -6,9 +6,10 @@
  * In the random runs a few servers want one lock from an etcd that is a list of keys here.
  * Requests are executed at once, late or never, answers are lost, events too; sessions
  * end. Writes are answered with NOSPACE, executed or not, and deleted keys return as after a
- * restore. What must hold: nobody holds beside somebody in conflict, or by an orphan; no try fails only
- * because of keys that its own server has given up; when all is calm
+ * restore. What must hold: nobody holds beside somebody in conflict, or by an orphan; when all is calm
  * everybody who waits gets his turn; and at the end no key is left.
+ *
+ * The runs also check that a try does not fail because of keys that its own server has given up.
  *
  * Copyright (c) 2026, zklock developers
  *
