@@ -12,20 +12,20 @@
  */
 #include "postgres.h"
 
-#include "access/xact.h"
 #include "executor/spi.h"
 #include "funcapi.h"
-#include "miscadmin.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
-#include "utils/resowner.h"
 
 #include "backend/check/check.h"
 #include "backend/functions.h"
 #include "backend/row.h"
+#include "backend/trial.h"
 #include "common/errors.h"
 #include "shared/shmem.h"
+
+#define LOCK_TIMEOUT_MS 2000
 
 typedef struct Finding
 {
@@ -59,6 +59,12 @@ static const struct
 	{"guards", NEEDS_NOTHING, zkl_check_guards}
 };
 
+typedef struct Step
+{
+	ZklCheck   *check;
+	void		(*run) (ZklCheck *check);
+} Step;
+
 ZKL_SQL_FUNCTION(zkl_check);
 
 void
@@ -91,45 +97,26 @@ zkl_check_value(int row, int column)
 
 /* The rollback restores the settings. */
 static void
-run_with_settings(ZklCheck *check, void (*run) (ZklCheck *))
+run_with_settings(void *argument)
 {
+	const Step *step = argument;
+
 	(void) NewGUCNestLevel();
 	RestrictSearchPath();
-	(void) set_config_option("lock_timeout", "2s", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
 	(void) set_config_option("jit", "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
 	(void) SPI_connect();
-	run(check);
+	step->run(step->check);
 	(void) SPI_finish();
 }
 
 static void
 run_check(ZklCheck *check, void (*run) (ZklCheck *))
 {
-	ResourceOwner owner = CurrentResourceOwner;
-	bool		exit_on_error = ExitOnAnyError;
-	ErrorData  *volatile error = NULL;
+	Step		step = {check, run};
+	ErrorData  *error = zkl_trial(run_with_settings, &step, LOCK_TIMEOUT_MS);
 
-	BeginInternalSubTransaction(NULL);
-	ExitOnAnyError = false;
-	PG_TRY();
-	{
-		run_with_settings(check, run);
-	}
-	PG_CATCH();
-	{
-		MemoryContextSwitchTo(check->context);
-		error = CopyErrorData();
-		FlushErrorState();
-	}
-	PG_END_TRY();
-	ExitOnAnyError = exit_on_error;
-	RollbackAndReleaseCurrentSubTransaction();
-	MemoryContextSwitchTo(check->context);
-	CurrentResourceOwner = owner;
 	if (error == NULL)
 		return;
-	if (error->sqlerrcode == ERRCODE_QUERY_CANCELED)
-		ReThrowError(error);
 
 	/* Each further query would wait as long. */
 	if (error->sqlerrcode == ZKL_ERRCODE_COORDINATOR_UNAVAILABLE)

@@ -9,17 +9,16 @@
  */
 #include "postgres.h"
 
-#include "access/xact.h"
 #include "catalog/pg_type.h"
-#include "miscadmin.h"
 #include "parser/analyze.h"
 #include "parser/parse_param.h"
-#include "utils/guc.h"
-#include "utils/resowner.h"
 #include "utils/snapmgr.h"
 
 #include "backend/job/command.h"
+#include "backend/trial.h"
 #include "common/compat.h"
+
+#define LOCK_TIMEOUT_MS 100
 
 /* A null resolves as a literal does, but calls no input function. That could run the check of a domain. */
 static bool
@@ -34,8 +33,9 @@ replace_literals(Node *node, void *context)
 
 /* Raises the error of the statement's parse analysis. That refuses a subquery, but locks the table of a row type. */
 static void
-analyze(const ZklCommand *command)
+analyze(void *argument)
 {
+	const ZklCommand *command = argument;
 	CallStmt   *call = copyObject((CallStmt *) linitial_node(RawStmt, command->statements)->stmt);
 	ParseState *state = make_parsestate(NULL);
 	Oid			tick_type = TIMESTAMPTZOID;
@@ -43,45 +43,9 @@ analyze(const ZklCommand *command)
 	(void) replace_literals((Node *) call->funccall->args, NULL);
 	state->p_sourcetext = command->source;
 	setup_parse_fixed_parameters(state, &tick_type, 1);
-	(void) NewGUCNestLevel();
-	(void) set_config_option("lock_timeout", "100ms", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
 	PushActiveSnapshot(GetTransactionSnapshot());
 	(void) transformStmt(state, (Node *) call);
 	PopActiveSnapshot();
-
-	/* The timeout can fire just after the lock was granted. */
-	CHECK_FOR_INTERRUPTS();
-}
-
-/* Returns the error of the look-up, or NULL. Only a cancel is thrown again. */
-static ErrorData *
-look_up(const ZklCommand *command)
-{
-	MemoryContext context = CurrentMemoryContext;
-	ResourceOwner owner = CurrentResourceOwner;
-	bool		exit_on_error = ExitOnAnyError;
-	ErrorData  *volatile error = NULL;
-
-	BeginInternalSubTransaction(NULL);
-	ExitOnAnyError = false;
-	PG_TRY();
-	{
-		analyze(command);
-	}
-	PG_CATCH();
-	{
-		MemoryContextSwitchTo(context);
-		error = CopyErrorData();
-		FlushErrorState();
-	}
-	PG_END_TRY();
-	ExitOnAnyError = exit_on_error;
-	RollbackAndReleaseCurrentSubTransaction();
-	MemoryContextSwitchTo(context);
-	CurrentResourceOwner = owner;
-	if (error != NULL && error->sqlerrcode == ERRCODE_QUERY_CANCELED)
-		ReThrowError(error);
-	return error;
 }
 
 const char *
@@ -91,7 +55,7 @@ zkl_command_find_fault(const ZklCommand *command)
 
 	if (list_length(command->statements) != 1 || !IsA(linitial_node(RawStmt, command->statements)->stmt, CallStmt))
 		return NULL;
-	error = look_up(command);
+	error = zkl_trial(analyze, unconstify(ZklCommand *, command), LOCK_TIMEOUT_MS);
 	if (error == NULL)
 		return NULL;
 	return error->sqlerrcode == ERRCODE_UNDEFINED_FUNCTION || error->sqlerrcode == ERRCODE_AMBIGUOUS_FUNCTION ||
