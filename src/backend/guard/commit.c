@@ -291,7 +291,7 @@ end_transaction(void)
 		}
 		zkl_timer_arm();
 	}
-	else if (zkl_guard.nesting == 0)
+	else if (zkl_nheld_entries > 0 && zkl_guard.nesting == 0)
 		zkl_watch_idle_holder();
 }
 
