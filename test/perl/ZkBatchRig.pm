@@ -18,7 +18,7 @@ use ZkTarget qw(start_plain_server create_database install_target);
 use ZkTest;
 
 our @EXPORT_OK = qw(start_rig stop_rig add_database session_in caller_session run literal call_of batch tables ids digest await
-  moves refuses hold_at await_hold remote_transactions);
+  moves refuses hold_at await_hold remote_transactions set_standby);
 
 my ($home, $far, $caller, %admin);
 
@@ -180,6 +180,16 @@ sub refuses
 	my @answers = map { batch($options{procedure} // 'move', %options, more => join ', ', $options{more} // (), "dry_run => $_") }
 	  'false', $options{late} ? () : 'true';
 	return is_deeply([ (map { /ERROR:  \Q$error\E.*\nHINT:/s ? 'refused' : $_ } @answers), $state->() ], [ ('refused') x @answers, $before ], $error);
+}
+
+# set_standby($node, $name): makes the commits of that server wait for this standby, or with an empty name for none.
+sub set_standby
+{
+	my ($node, $name) = @_;
+	$node->safe_psql('postgres', "ALTER SYSTEM SET synchronous_standby_names = '$name'; SELECT pg_reload_conf()");
+	await('the setting', sub { $node->safe_psql('postgres', 'SHOW synchronous_standby_names') eq $name });
+	$node->safe_psql('postgres', 'CHECKPOINT');
+	return;
 }
 
 # hold_at($place, $event, $id): after that event at the row with this id, a transaction waits for advisory lock 1.

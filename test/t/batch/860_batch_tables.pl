@@ -7,7 +7,8 @@ use strict;
 use warnings;
 
 use Test::More;
-use ZkBatchRig qw(start_rig stop_rig add_database caller_session run call_of batch tables ids digest moves refuses);
+use ZkBatchRig qw(start_rig stop_rig add_database session_in caller_session run call_of batch tables ids digest moves refuses);
+use ZkTarget qw(install_target run_file);
 use ZkTest;
 
 my ($home, $far) = start_rig("wal_level = logical\nmax_wal_senders = 2");
@@ -88,6 +89,14 @@ foreach my $place (qw(live archive))
 	run($place, "ALTER ROLE batch IN DATABASE $place RESET ALL");
 }
 moves('other settings in this database', $values, $odd, from => 'here', before => join ';', map { "SET $_ = '$lossy{$_}'" } sort keys %lossy);
+foreach my $to (qw(archive here))
+{
+	run($to, q{ALTER ROLE batch SET default_transaction_isolation = 'serializable'}) if $to ne 'here';
+	tables(live => $filled, $to => q{CREATE TABLE item (id int PRIMARY KEY, v text, level text DEFAULT current_setting('transaction_isolation'))});
+	batch('move', to => $to, before => q{SET default_transaction_isolation = 'serializable'});
+	is(run($to, 'SELECT DISTINCT level FROM item'), 'read committed', "the isolation level of a chunk in $to");
+	run($to, 'ALTER ROLE batch RESET default_transaction_isolation');
+}
 run('archive', q{ALTER ROLE batch IN DATABASE archive SET TimeZone = 'Asia/Tokyo'});
 moves('a default of the destination', $plain, $five, columns => 'id, v',
 	destination => q{CREATE TABLE item (id int PRIMARY KEY, v text, zone text DEFAULT current_setting('TimeZone'))});
@@ -136,6 +145,11 @@ my $policy = 'ALTER TABLE item ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON ite
 refuses("55000: $source has no key", "CREATE TABLE item ($_->[0]); $_->[1]; $five", $plain, procedure => $_->[2])
   foreach [ 'id int, v text', '', 'copy' ], [ 'id int UNIQUE, v text', '', 'move' ],
   [ 'id int NOT NULL, v text', 'CREATE UNIQUE INDEX ON item (id) WHERE id > 0', 'move' ];
+tables(live => "CREATE TABLE item (id int NOT NULL, v text); $five; $five", archive => $plain);
+my $indexer = session_in('live');
+like($indexer->query('CREATE UNIQUE INDEX CONCURRENTLY ON app.item (id)'), qr/23505/, 'duplicates leave an invalid index');
+$indexer->quit;
+like(batch('move'), qr/55000: \Q$source\E has no key/, 'which is no key');
 refuses("42809: $source is not a table", "$view; $five", $plain);
 refuses("42809: $destination is not a table", $filled, $view);
 tables(archive => $foreign_partition);
@@ -236,6 +250,11 @@ add_database('bare', fence => 'none');
 tables(bare => "$filled; CREATE FUNCTION zk_fence_check(text, bigint) RETURNS void LANGUAGE sql SECURITY DEFINER AS ''", archive => $plain);
 like(batch('purge', from => 'bare'), qr/55000: .* cannot check fencing tokens/, 'a function of that name is no fence');
 like(batch('copy', from => 'bare'), qr/copied 5 rows/, 'the source of a copy needs none');
+run('bare', 'CREATE SCHEMA one AUTHORIZATION owner; CREATE ROLE rival LOGIN; CREATE SCHEMA two AUTHORIZATION rival');
+install_target($far, 'bare', 'SET search_path = one');
+like(batch('purge', from => 'bare'), qr/42501: .* cannot present a fencing token\nHINT:  Grant/, 'a role without the level');
+like(run_file($far, 'bare', 'rival', 'SET search_path = two'), qr/is installed/, 'another role installs the file too');
+like(batch('purge', from => 'bare'), qr/55000: .* more than once\nDETAIL:  It is in the schemas one and two/, 'two installations');
 foreach my $place (qw(live archive))
 {
 	my $reset = sub { run($place, qq{SELECT "Zk".zk_fence_reset('batch', $_[0]::bigint)}) };

@@ -6,10 +6,10 @@ use strict;
 use warnings;
 
 use Test::More;
-use ZkBatchRig qw(start_rig stop_rig session_in run batch tables ids digest hold_at await_hold);
+use ZkBatchRig qw(start_rig stop_rig session_in run batch tables ids digest await hold_at await_hold set_standby);
 use ZkTest;
 
-my ($home, $far) = start_rig('wal_writer_delay = 10s');
+my ($home, $far) = start_rig("wal_writer_delay = 10s\nwal_level = replica\nmax_wal_senders = 1");
 
 my $plain = 'CREATE TABLE item (id int PRIMARY KEY, v text)';
 my $filled = "$plain; INSERT INTO item SELECT n, 'old' FROM generate_series(1, 6) n";
@@ -145,6 +145,16 @@ tables(live => "$plain; INSERT INTO item VALUES (1, 'private')", archive => "$pl
 my $offset = -s $far->logfile;
 like(batch('move'), qr/22012: destination table/, 'an error in the destination');
 ok(log_since($far, $offset) =~ /^\tWITH written/m && log_since($far, $offset) !~ /private/, 'logs its statement without the rows');
+
+# A cancel ends a local commit's wait for a standby with a WARNING.
+tables(live => $filled, here => $plain);
+set_standby($home, 'missing');
+my $caller = batch('move', to => 'here', before => 'SET synchronous_commit = on', send => 1);
+await('the commit', sub { run('here', q{SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'}) });
+run('here', 'SELECT pg_cancel_backend(' . $caller->backend . ')');
+like($caller->wait, qr/ERROR:  57014: .* standby has not confirmed/, 'a commit that no standby has fails the call');
+is(ids('live'), '1 2 3 4 5 6', 'and the source keeps the rows');
+set_standby($home, '');
 
 # Durability does not depend on the release of zklock in the destination.
 $_->quit foreach $application, $deleter;

@@ -8,7 +8,7 @@ use warnings;
 use IO::Socket::INET;
 use Test::More;
 use Time::HiRes qw(time);
-use ZkBatchRig qw(start_rig stop_rig caller_session run call_of batch tables ids await hold_at await_hold remote_transactions);
+use ZkBatchRig qw(start_rig stop_rig caller_session run call_of batch tables ids await hold_at await_hold remote_transactions set_standby);
 use ZkTest;
 
 my ($home, $far) = start_rig("wal_level = replica\nmax_wal_senders = 4");
@@ -119,24 +119,6 @@ SKIP:
 	like(batch('move', more => q{chunk_rows => 2, chunk_delay => '1 s'}), qr/moved 4 rows/, 'idle_session_timeout does not end a delay');
 	run('live', 'ALTER ROLE batch RESET idle_session_timeout');
 }
-
-# A cancel ends a local commit's wait for a standby with a WARNING.
-sub set_standby
-{
-	my ($node, $name) = @_;
-	$node->safe_psql('postgres', "ALTER SYSTEM SET synchronous_standby_names = '$name'; SELECT pg_reload_conf()");
-	await('the setting', sub { $node->safe_psql('postgres', 'SHOW synchronous_standby_names') eq $name });
-	$node->safe_psql('postgres', 'CHECKPOINT');
-	return;
-}
-tables(live => $filled, here => $plain);
-set_standby($home, 'missing');
-my $caller = batch('move', to => 'here', before => 'SET synchronous_commit = on', send => 1);
-await('the commit', sub { run('here', q{SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'}) });
-cancel($caller);
-like($caller->wait, qr/ERROR:  57014: .* standby has not confirmed/, 'a commit that no standby has fails the call');
-is(ids('live'), '1 2 3 4', 'and the source keeps the rows');
-set_standby($home, '');
 
 # The limits run side by side: the destination lacks its standby, a lock stays taken, and a server stays silent.
 tables(live => "$filled; CREATE TABLE slow AS TABLE item; CREATE TABLE locked AS TABLE item", archive => $plain, here => $filled);
