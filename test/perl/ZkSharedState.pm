@@ -111,9 +111,10 @@ my %actions = (
 	# a function without arguments, by the fast path
 	call => sub { return outcome($_[0]->call(other("SELECT '$_[1]'::regproc::oid"))) },
 
-	# waits until the holder has that wait event, or one of that type
+	# waits until the holder has that wait event, or one of that type; an idle backend has ClientRead too
 	until => sub {
-		my $query = "SELECT '$_[1]' IN (wait_event, wait_event_type) FROM pg_stat_activity WHERE pid = $_[0]{pid}";
+		my $query = "SELECT '$_[1]' IN (wait_event, wait_event_type) AND (wait_event <> 'ClientRead' OR state = 'active')
+			FROM pg_stat_activity WHERE pid = $_[0]{pid}";
 		return defined poll_until(sub { other('SELECT pg_stat_clear_snapshot()'); (other($query) // '') eq 't' }) ? 'ok' : 'ERROR in the wait';
 	},
 
