@@ -28,8 +28,8 @@
 #	NAME only_handshakes	throw away all that a server answers but handshakes
 #	NAME ignore_commands	throw away the command srvr, which then gets no answer
 #	NAME keeper				answer srvr as ClickHouse Keeper does, until pass
-#	NAME repeat				the present lose_*, swallow_* or fail_reply strikes every time, until the next
-#							command that sets a mode
+#	NAME repeat				the following lose_*, swallow_* or fail_reply strikes every time, until another
+#							command sets a mode
 #	NAME lose_reply [OP]	let the next request (of type OP) reach the server,
 #							wait until the server has answered it, throw that answer
 #							away and reset: done, and the client cannot know
@@ -780,7 +780,7 @@ sub command
 	}
 	elsif ($verb eq 'keeper' || $verb eq 'repeat')
 	{
-		$route->{ $verb eq 'keeper' ? 'keeper' : 'repeats' } = 1;
+		$route->{ $verb eq 'keeper' ? 'keeper' : 'next_repeats' } = 1;
 	}
 	elsif ($verb eq 'cut')
 	{
@@ -795,7 +795,7 @@ sub command
 	{
 		return 'error only etcd has that' unless $route->{h2};
 		return 'error which request, and which error?' if $verb eq 'fail_reply' && !$etcd_errors{ $error // '' };
-		@$route{qw(mode op error repeats)} = ($verb, $op, $etcd_errors{ $error // '' }, 0);
+		@$route{qw(mode op error repeats)} = ($verb, $op, $etcd_errors{ $error // '' }, delete $route->{next_repeats});
 	}
 	elsif ($verb eq 'hang_up')
 	{
@@ -817,7 +817,7 @@ sub command
 		reset_connection($_) foreach grep { !$_->{socket}[0] } @mine;
 		$route->{mode} = $verb;
 		$route->{op} = $op;
-		$route->{repeats} = 0;
+		$route->{repeats} = delete $route->{next_repeats};
 		$route->{keeper} = 0 if $verb eq 'pass';
 		foreach my $conn (grep { $verb eq 'pass' && defined $_->{held} } @mine)
 		{

@@ -63,8 +63,7 @@ foreach my $fault (sort keys %faults)
 {
 	recover();
 	my $losses = session('lapses + expiries');
-	$zk->proxy(1, @{ $faults{$fault} });
-	$zk->proxy(1, 'repeat');
+	$zk->proxy(1, @$_) foreach ['repeat'], $faults{$fault};
 	poll_until(sub { session("lease_left = '0' OR lapses + expiries > $losses") eq 't' }) // die "no lapse: $fault";
 
 	# That is long enough for a new lease or session, and for its loss.

@@ -39,7 +39,7 @@ trouble_becomes(qr/^$/, 'a ZooKeeper server at the same address ends it');
 
 # A server that closes the connection at the creation of the member node (create2) grants no lease.
 $node->stop;
-$zk->proxy(1, @$_) foreach [ 'lose_request', 15 ], ['repeat'], ['keeper'];
+$zk->proxy(1, @$_) foreach ['repeat'], [ 'lose_request', 15 ], ['keeper'];
 $node->start;
 trouble_becomes(qr/\Q$named\E/, 'it is named even if no heartbeat succeeds');
 is(warnings(), 2, 'also in the log');
