@@ -132,12 +132,12 @@ start_job($sessions{locked}, call_of('purge', table => 'locked'));
 start_job($sessions{slow}, call_of('purge', table => 'slow', more => q{chunk_rows => 1, chunk_delay => '21 s'}));
 like($sessions{locked}->wait, qr/55P03: source table "locked" on server "live"/, 'a wait for a lock is limited');
 run('live', 'COMMIT');
-like($sessions{silent}->wait, $home->pg_version < 17 ? qr/08001: source table "item" on server "silent".*timeout expired/s : qr/"silent" has not completed a step/,
+like($sessions{silent}->wait(180), $home->pg_version < 17 ? qr/08001: source table "item" on server "silent".*timeout expired/s : qr/"silent" has not completed a step/,
 	'so is connecting');
-like($sessions{standby}->wait, qr/57014: destination table "item" on server "archive" has not completed a step of the batch within 60 seconds/, 'and a chunk');
+like($sessions{standby}->wait(180), qr/57014: destination table "item" on server "archive" has not completed a step of the batch within 60 seconds/, 'and a chunk');
 is(ids('here', '(SELECT id FROM item FOR UPDATE NOWAIT) s'), '1 2 3 4', 'which leaves its rows in the source, unlocked');
 like(run('here', "SELECT last_error FROM zk_jobs WHERE name = '$job'"), qr/destination table "item" on server "archive"/, 'zk_jobs names the side and the table');
-like($sessions{slow}->wait, qr/purged 2 rows of .* so far.*purged 4 rows of source table "slow" on server "live"\n.*^done/ms,
+like($sessions{slow}->wait(180), qr/purged 2 rows of .* so far.*purged 4 rows of source table "slow" on server "live"\n.*^done/ms,
 	'a longer call reports its progress, and has no limit');
 set_standby($far, '');
 
