@@ -123,7 +123,7 @@ fi
 %endif
 
 %changelog
-* Tue Dec 29 2026 zklock developers <maintainers@zklock.invalid> - 1.7.0-1
+* Wed Dec 30 2026 zklock developers <maintainers@zklock.invalid> - 1.7.0-1
 - New release. See CHANGELOG.md, and doc/upgrading.md for the upgrade steps.
 
 * Tue Dec 29 2026 zklock developers <maintainers@zklock.invalid> - 1.6.0-1
