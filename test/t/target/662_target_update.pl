@@ -40,7 +40,7 @@ FROM pg_class c WHERE relname ~ '^zk_' ORDER BY relname;
 SELECT pg_get_triggerdef(oid) FROM pg_trigger ORDER BY 1;
 END
 
-foreach my $case ([qw(1.3 public)], [qw(1.3 zk)], [qw(1.4 public)], [qw(1.4 zk)], [qw(1.5 public)], [qw(1.5 zk)], [qw(1.6 public)], [qw(1.6 zk)])
+foreach my $case (map { ([$_, 'public'], [$_, 'zk']) } qw(1.3 1.4 1.5 1.6 1.7))
 {
 	my ($release, $schema) = @$case;
 	my $name = $schema . '_' . $release =~ tr/./_/r;
@@ -61,10 +61,13 @@ foreach my $case ([qw(1.3 public)], [qw(1.3 zk)], [qw(1.4 public)], [qw(1.4 zk)]
 	must('owner', 'ALTER DEFAULT PRIVILEGES GRANT ALL ON FUNCTIONS TO backup');
 
 	my $messages = install_target($node, $db, $path);
-	ok($messages =~ s/WARNING: .*its trigger "flush" was not created//, 'the update does not wait for a job, and names what is left');
+	my $lacks_flush = $release lt '1.7';
+	is(0 + ($messages =~ s/WARNING: .*its trigger "flush" was not created//), 0 + $lacks_flush,
+		'the update does not wait for a job, and names what is left');
 	unlike($messages, qr/revoked|WARNING/, 'it revokes nothing');
 	is(must('owner', $marks), $before, 'it keeps the marks');
-	is(must('owner', $path . $objects), $expected =~ s/^CREATE CONSTRAINT TRIGGER flush .*\n//mr, 'functions, guards and grants are those of a new installation');
+	is(must('owner', $path . $objects), $lacks_flush ? $expected =~ s/^CREATE CONSTRAINT TRIGGER flush .*\n//mr : $expected,
+		'functions, guards and grants are those of a new installation');
 	is($job->query(q{INSERT INTO zk_fence_remote VALUES ('other', 1) RETURNING passed}), 't', 'the job can still present a token');
 	is($job->query('INSERT INTO entry VALUES (6); COMMIT; SELECT count(*) FROM entry'), 2, 'the job commits');
 	unlike(install_target($node, $db, $path), qr/revoked|WARNING/, 'the next run has no warning');
