@@ -33,7 +33,7 @@
 #include "utils/wait_event.h"
 
 #include "backend/batch/link.h"
-#include "backend/batch/watchdog.h"
+#include "backend/batch/step_timer.h"
 #include "backend/guard/guard.h"
 #include "backend/lock/standby.h"
 #include "common/compat.h"
@@ -83,17 +83,49 @@ call_dblink(int which, const ZklLink *link, const char *argument, ReturnSetInfo 
 	return result;
 }
 
+/* Returns the schema of an installed extension. */
+static char *
+schema_of(Oid extension)
+{
+	const char *query = "SELECT extnamespace FROM pg_catalog.pg_extension WHERE oid OPERATOR(pg_catalog.=) '%u'";
+	ZklLink		here = {0};
+	ZklRows    *schema = zkl_link_add(&here, 1, psprintf(query, extension));
+
+	zkl_link_run(&here);
+	return get_namespace_name(atooid(zkl_only_value(schema)));
+}
+
+/* Finds dblink's functions. The caller must be allowed to execute them. */
+static void
+find_functions(char *schema)
+{
+	Oid			arguments[] = {TEXTOID, TEXTOID};
+
+	for (int i = 0; i < lengthof(dblink); i++)
+	{
+		List	   *name = list_make2(makeString(schema), makeString(pstrdup(dblink[i].name)));
+		Oid			function = LookupFuncName(name, dblink[i].nargs, arguments, false);
+		Datum		is_allowed;
+
+		is_allowed = DirectFunctionCall2(has_function_privilege_id,
+										 ObjectIdGetDatum(function), CStringGetTextDatum("EXECUTE"));
+		if (!DatumGetBool(is_allowed))
+			aclcheck_error(ACLCHECK_NO_PRIV, OBJECT_FUNCTION, dblink[i].name);
+		fmgr_info(function, &dblink[i].function);
+	}
+}
+
 void
 zkl_link_check(const char *server)
 {
 	/* dblink would take an unknown name for a connection string. */
-	Oid			validator = GetForeignDataWrapper(GetForeignServerByName(server, false)->fdwid)->fdwvalidator;
-	const char *kind = OidIsValid(validator) ? get_func_name(validator) : "";
+	Oid			wrapper = GetForeignServerByName(server, false)->fdwid;
+	Oid			validator = GetForeignDataWrapper(wrapper)->fdwvalidator;
 	Oid			extension = get_extension_oid("dblink", true);
-	Oid			arguments[] = {TEXTOID, TEXTOID};
-	ZklLink		here = {0};
-	ZklRows    *schema;
+	const char *kind = "";
 
+	if (OidIsValid(validator))
+		kind = get_func_name(validator);
 	if (strcmp(kind, "postgres_fdw_validator") != 0 && strcmp(kind, "dblink_fdw_validator") != 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
@@ -103,23 +135,14 @@ zkl_link_check(const char *server)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("a batch needs the extension dblink to connect to server \"%s\"", server),
 				 errhint("Run CREATE EXTENSION dblink in this database.")));
-	schema = zkl_link_add(&here, 1, psprintf("SELECT extnamespace FROM pg_catalog.pg_extension WHERE oid OPERATOR(pg_catalog.=) '%u'", extension));
-	zkl_link_run(&here);
-	for (int i = 0; i < lengthof(dblink); i++)
-	{
-		List	   *name = list_make2(makeString(get_namespace_name(atooid(schema->values[0][0]))), makeString(pstrdup(dblink[i].name)));
-		Oid			function = LookupFuncName(name, dblink[i].nargs, arguments, false);
-
-		if (!DatumGetBool(DirectFunctionCall2(has_function_privilege_id, ObjectIdGetDatum(function), CStringGetTextDatum("EXECUTE"))))
-			aclcheck_error(ACLCHECK_NO_PRIV, OBJECT_FUNCTION, dblink[i].name);
-		fmgr_info(function, &dblink[i].function);
-	}
+	find_functions(schema_of(extension));
 }
 
+/* Undoes what zkl_link_open() has set for the time of connecting. */
 static void
 end_connecting(bool had_default)
 {
-	zkl_watchdog_block(ZKL_SOCKET_NONE);
+	zkl_step_blocks_on(ZKL_SOCKET_NONE);
 	if (!had_default)
 		(void) unsetenv("PGCONNECT_TIMEOUT");
 }
@@ -136,10 +159,10 @@ zkl_link_open(ZklLink *link, const char *connection)
 	PG_TRY();
 	{
 		(void) setenv("PGCONNECT_TIMEOUT", CONNECT_SECONDS, 0);
-		zkl_watchdog_block(ZKL_SOCKET_NEW);
+		zkl_step_blocks_on(ZKL_SOCKET_NEW);
 		(void) call_dblink(CONNECT, &opening, link->server, NULL);
 		link->connection = connection;
-		link->socket = zkl_watchdog_new_socket();
+		link->socket = zkl_step_new_socket();
 	}
 	PG_CATCH();
 	{
@@ -177,15 +200,17 @@ zkl_link_add(ZklLink *link, int ncolumns, const char *sql)
 	return &statement->rows;
 }
 
+/* Makes room for that many rows. */
 static void
 allocate_rows(ZklRows *rows, int64 nrows)
 {
 	rows->nrows = (int) nrows;
 	rows->values = palloc(nrows * sizeof(char **));
 	for (int row = 0; row < rows->nrows; row++)
-		rows->values[row] = palloc(rows->ncolumns * sizeof(char *));
+		rows->values[row] = palloc0(rows->ncolumns * sizeof(char *));
 }
 
+/* Runs a statement in this database. */
 static void
 run_here(Statement *statement)
 {
@@ -200,30 +225,41 @@ run_here(Statement *statement)
 		return;
 	allocate_rows(rows, (int64) SPI_tuptable->numvals);
 	for (int row = 0; row < rows->nrows; row++)
+	{
+		HeapTuple	tuple = SPI_tuptable->vals[row];
+
 		for (int column = 0; column < rows->ncolumns; column++)
-			rows->values[row][column] = SPI_getvalue(SPI_tuptable->vals[row], SPI_tuptable->tupdesc, column + 1);
+			rows->values[row][column] = SPI_getvalue(tuple, SPI_tuptable->tupdesc, column + 1);
+	}
 	SPI_freetuptable(SPI_tuptable);
 }
 
+/* Waits until the next result has arrived. If the socket is unknown, it polls. */
 static void
 await_result(const ZklLink *link)
 {
 	static uint32 wait_event = 0;
-	bool		known = link->socket != ZKL_SOCKET_NONE;
+	int			events = WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH;
+	long		timeout_ms = 1;
 
+	if (link->socket != ZKL_SOCKET_NONE)
+	{
+		events |= WL_SOCKET_READABLE;
+		timeout_ms = 100;
+	}
 	if (wait_event == 0)
 		wait_event = WaitEventExtensionNew("ZklockBatch");
 	while (DatumGetInt32(call_dblink(IS_BUSY, link, NULL, NULL)) != 0)
 	{
 		InvalidateCatalogSnapshotConditionally();
-		(void) WaitLatchOrSocket(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH | (known ? WL_SOCKET_READABLE : 0),
-								 link->socket, known ? 100 : 1, wait_event);
+		(void) WaitLatchOrSocket(MyLatch, events, link->socket, timeout_ms, wait_event);
 		ResetLatch(MyLatch);
 		CHECK_FOR_INTERRUPTS();
 	}
 	CHECK_FOR_INTERRUPTS();
 }
 
+/* Describes a result of that many columns of type text. */
 static TupleDesc
 text_columns(int ncolumns)
 {
@@ -263,12 +299,14 @@ receive(const ZklLink *link, ZklRows *rows)
 	{
 		slot_getallattrs(slot);
 		for (int column = 0; column < rows->ncolumns; column++)
-			rows->values[row][column] = slot->tts_isnull[column] ? NULL : TextDatumGetCString(slot->tts_values[column]);
+			if (!slot->tts_isnull[column])
+				rows->values[row][column] = TextDatumGetCString(slot->tts_values[column]);
 	}
 	ExecDropSingleTupleTableSlot(slot);
 	tuplestore_end(set.setResult);
 }
 
+/* Runs the statements in the other database, with one round trip. */
 static void
 run_there(ZklLink *link, const List *statements)
 {
@@ -284,9 +322,9 @@ run_there(ZklLink *link, const List *statements)
 		appendStringInfoString(&sql, ";\n");
 	}
 	link->busy = true;
-	zkl_watchdog_block(link->socket);
+	zkl_step_blocks_on(link->socket);
 	sent = DatumGetInt32(call_dblink(SEND_QUERY, link, sql.data, NULL)) != 0;
-	zkl_watchdog_block(ZKL_SOCKET_NONE);
+	zkl_step_blocks_on(ZKL_SOCKET_NONE);
 	if (!sent)
 		ereport(ERROR,
 				(errcode(ERRCODE_CONNECTION_FAILURE),
@@ -328,20 +366,32 @@ zkl_link_begin(ZklLink *link)
 }
 
 void
-zkl_link_end(ZklLink *link, bool commit)
+zkl_link_rollback(ZklLink *link)
 {
-	XLogRecPtr	before = zkl_standby_watch();
+	Assert(link->statements == NIL);
+	if (link->server == NULL)
+	{
+		SPI_rollback();
+		return;
+	}
+	(void) zkl_link_add(link, 0, "ROLLBACK");
+	zkl_link_run(link);
+}
+
+void
+zkl_link_commit(ZklLink *link)
+{
+	XLogRecPtr	before;
 
 	Assert(link->statements == NIL);
 	if (link->server != NULL)
 	{
-		(void) zkl_link_add(link, 0, commit ? "COMMIT" : "ROLLBACK");
+		(void) zkl_link_add(link, 0, "COMMIT");
 		zkl_link_run(link);
+		return;
 	}
-	else if (commit)
-		SPI_commit();
-	else
-		SPI_rollback();
+	before = zkl_standby_watch();
+	SPI_commit();
 
 	/*
 	 * A cancel ends the wait for a standby with a mere WARNING. The source

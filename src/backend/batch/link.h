@@ -10,10 +10,11 @@
  *
  *-------------------------------------------------------------------------
  */
-#ifndef ZKL_LINK_H
-#define ZKL_LINK_H
+#ifndef ZKL_BATCH_LINK_H
+#define ZKL_BATCH_LINK_H
 
 #include "nodes/pg_list.h"
+#include "utils/builtins.h"
 
 typedef struct ZklRows
 {
@@ -26,6 +27,20 @@ static inline bool
 zkl_is_true(const char *value)
 {
 	return value != NULL && value[0] == 't';
+}
+
+/* Returns the value of a result that has one row and one column. */
+static inline char *
+zkl_only_value(const ZklRows *rows)
+{
+	return rows->values[0][0];
+}
+
+/* The same for an integer that is not null. */
+static inline int64
+zkl_only_number(const ZklRows *rows)
+{
+	return pg_strtoint64(zkl_only_value(rows));
 }
 
 typedef struct ZklLink
@@ -59,9 +74,10 @@ extern void zkl_link_run(ZklLink *link);
 extern void zkl_link_begin(ZklLink *link);
 
 /*
- * Ends the transaction. No statement may be outstanding, so that a server that has not noticed the end
+ * End the transaction. No statement may be outstanding, so that a server that has not noticed the end
  * of a connection cannot go on to commit.
  */
-extern void zkl_link_end(ZklLink *link, bool commit);
+extern void zkl_link_commit(ZklLink *link);
+extern void zkl_link_rollback(ZklLink *link);
 
-#endif							/* ZKL_LINK_H */
+#endif							/* ZKL_BATCH_LINK_H */

@@ -20,38 +20,79 @@
 #include "utils/varlena.h"
 
 #include "backend/args.h"
-#include "backend/batch/batch.h"
+#include "backend/batch/driver.h"
 #include "backend/batch/link.h"
 #include "backend/functions.h"
 #include "backend/guard/guard.h"
 #include "backend/lock/procedure.h"
 #include "backend/preconditions.h"
 
+/* The arguments with which all three procedures begin. */
 enum
 {
 	ARG_SOURCE_TABLE,
 	ARG_CONDITION,
-	ARG_SOURCE,
-	ARG_DESTINATION,			/* zk_batch_purge lacks these two */
-	ARG_DESTINATION_TABLE,
-	ARG_CHUNK_ROWS,
-	ARG_CHUNK_DELAY,
-	ARG_DRY_RUN,
-	ARG_RESOURCE,
-	ARG_OVERWRITE
+	ARG_SOURCE
+};
+
+/* The further arguments of zk_batch_move and zk_batch_copy. */
+enum
+{
+	COPY_ARG_DESTINATION = ARG_SOURCE + 1,
+	COPY_ARG_DESTINATION_TABLE,
+	COPY_ARG_CHUNK_ROWS,
+	COPY_ARG_CHUNK_DELAY,
+	COPY_ARG_DRY_RUN,
+	COPY_ARG_RESOURCE,
+	COPY_ARG_OVERWRITE			/* only of zk_batch_copy */
+};
+
+/* Those of zk_batch_purge. */
+enum
+{
+	PURGE_ARG_CHUNK_ROWS = ARG_SOURCE + 1,
+	PURGE_ARG_CHUNK_DELAY,
+	PURGE_ARG_DRY_RUN,
+	PURGE_ARG_RESOURCE
+};
+
+/* Where a procedure has the options that all three share. */
+typedef struct Options
+{
+	int			chunk_rows;
+	int			chunk_delay;
+	int			dry_run;
+	int			resource;
+} Options;
+
+static const Options copy_options = {
+	.chunk_rows = COPY_ARG_CHUNK_ROWS,
+	.chunk_delay = COPY_ARG_CHUNK_DELAY,
+	.dry_run = COPY_ARG_DRY_RUN,
+	.resource = COPY_ARG_RESOURCE,
+};
+
+static const Options purge_options = {
+	.chunk_rows = PURGE_ARG_CHUNK_ROWS,
+	.chunk_delay = PURGE_ARG_CHUNK_DELAY,
+	.dry_run = PURGE_ARG_DRY_RUN,
+	.resource = PURGE_ARG_RESOURCE,
 };
 
 ZKL_SQL_FUNCTION(zkl_batch_move);
 ZKL_SQL_FUNCTION(zkl_batch_copy);
 ZKL_SQL_FUNCTION(zkl_batch_purge);
 
+/* Returns an argument of type text, or NULL. */
 static char *
 optional_text(FunctionCallInfo fcinfo, int argno)
 {
-	return PG_ARGISNULL(argno) ? NULL : text_to_cstring(PG_GETARG_TEXT_PP(argno));
+	if (PG_ARGISNULL(argno))
+		return NULL;
+	return text_to_cstring(PG_GETARG_TEXT_PP(argno));
 }
 
-/* Quoting also keeps a name that consists of digits from being taken for an OID. */
+/* Returns the quoted name of a table. Quoting also keeps a name that consists of digits from being taken for an OID. */
 static char *
 table_argument(FunctionCallInfo fcinfo, int argno)
 {
@@ -91,6 +132,7 @@ check_condition(const char *condition)
 				 errhint("Specify the text that would follow WHERE, with balanced parentheses and no semicolon. For all rows, specify 'true'.")));
 }
 
+/* Makes the position of an error refer to the condition. */
 static void
 condition_context(void *condition)
 {
@@ -105,7 +147,10 @@ condition_context(void *condition)
 	}
 }
 
-/* From PostgreSQL 18 on, the session's own zone would decide what an abbreviation means. */
+/*
+ * Reads a time as another session would. From PostgreSQL 18 on, this session's own zone would decide what an
+ * abbreviation means.
+ */
 static TimestampTz
 read_elsewhere(const char *printed)
 {
@@ -113,7 +158,8 @@ read_elsewhere(const char *printed)
 	Datum		time;
 
 	(void) set_config_option("TimeZone", "UTC", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
-	time = DirectFunctionCall3(timestamptz_in, CStringGetDatum(printed), ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1));
+	time = DirectFunctionCall3(timestamptz_in,
+							   CStringGetDatum(printed), ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1));
 	AtEOXact_GUC(true, settings);
 	return DatumGetTimestampTz(time);
 }
@@ -135,34 +181,45 @@ date_order_of(const char *condition)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("a time in the condition of a batch would be misread"),
-				 errdetail("This session prints the current time as \"%s\", which PostgreSQL reads as another time.", printed),
+				 errdetail("This session prints the current time as \"%s\", which PostgreSQL reads as another time.",
+						   printed),
 				 errhint("Set DateStyle to ISO for the job.")));
-	return DateStyle == USE_GERMAN_DATES || DateOrder == DATEORDER_DMY ? "DMY" : "MDY";
+	if (DateStyle == USE_GERMAN_DATES || DateOrder == DATEORDER_DMY)
+		return "DMY";
+	return "MDY";
 }
 
+/* Reads the tables and their servers. */
 static void
-read_arguments(FunctionCallInfo fcinfo, ZklBatchRequest *request)
+read_tables(FunctionCallInfo fcinfo, ZklBatchRequest *request)
 {
-	int			shift = request->copies ? 0 : ARG_DESTINATION - ARG_CHUNK_ROWS;
+	request->source_table = table_argument(fcinfo, ARG_SOURCE_TABLE);
+	request->source = optional_text(fcinfo, ARG_SOURCE);
+	if (!request->copies)
+		return;
+	request->destination = optional_text(fcinfo, COPY_ARG_DESTINATION);
+	request->destination_table = request->source_table;
+	if (!PG_ARGISNULL(COPY_ARG_DESTINATION_TABLE))
+		request->destination_table = table_argument(fcinfo, COPY_ARG_DESTINATION_TABLE);
+}
+
+/* Fills in the request, except for its token. */
+static void
+read_arguments(FunctionCallInfo fcinfo, const Options *options, ZklBatchRequest *request)
+{
 	ErrorContextCallback context = {.previous = error_context_stack, .callback = condition_context};
 
 	zkl_require_argument(fcinfo, ARG_SOURCE_TABLE, "source_table");
 	zkl_require_argument(fcinfo, ARG_CONDITION, "condition");
-	zkl_require_argument(fcinfo, ARG_CHUNK_ROWS + shift, "chunk_rows");
-	zkl_require_argument(fcinfo, ARG_DRY_RUN + shift, "dry_run");
+	zkl_require_argument(fcinfo, options->chunk_rows, "chunk_rows");
+	zkl_require_argument(fcinfo, options->dry_run, "dry_run");
 	request->procedure = fcinfo->flinfo->fn_oid;
-	request->source_table = table_argument(fcinfo, ARG_SOURCE_TABLE);
-	request->source = optional_text(fcinfo, ARG_SOURCE);
-	if (request->copies)
-	{
-		request->destination = optional_text(fcinfo, ARG_DESTINATION);
-		request->destination_table = table_argument(fcinfo, PG_ARGISNULL(ARG_DESTINATION_TABLE) ? ARG_SOURCE_TABLE : ARG_DESTINATION_TABLE);
-	}
-	request->chunk_rows = PG_GETARG_INT32(ARG_CHUNK_ROWS + shift);
-	if (!PG_ARGISNULL(ARG_CHUNK_DELAY + shift))
-		request->chunk_delay = zkl_interval_length(PG_GETARG_INTERVAL_P(ARG_CHUNK_DELAY + shift));
-	request->dry_run = PG_GETARG_BOOL(ARG_DRY_RUN + shift);
-	request->resource = optional_text(fcinfo, ARG_RESOURCE + shift);
+	read_tables(fcinfo, request);
+	request->chunk_rows = PG_GETARG_INT32(options->chunk_rows);
+	if (!PG_ARGISNULL(options->chunk_delay))
+		request->chunk_delay = zkl_interval_length(PG_GETARG_INTERVAL_P(options->chunk_delay));
+	request->dry_run = PG_GETARG_BOOL(options->dry_run);
+	request->resource = optional_text(fcinfo, options->resource);
 	if (request->chunk_rows < 1)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
@@ -179,18 +236,25 @@ read_arguments(FunctionCallInfo fcinfo, ZklBatchRequest *request)
 	request->date_order = date_order_of(request->condition);
 }
 
-/* Returns the lock of the job that this backend runs, or NULL. Of nested jobs, the inner one has the higher token. */
+/* Returns the lock of the job that this backend runs, or NULL. The inner one of nested jobs has the higher token. */
 static const ZklHold *
 running_job(void)
 {
 	const ZklHold *job = NULL;
 
 	for (int i = 0; i < zkl_nholds; i++)
-		if ((zkl_holds[i].of_job || zkl_holds[i].job_tick != 0) && (job == NULL || zkl_holds[i].token > job->token))
-			job = &zkl_holds[i];
+	{
+		const ZklHold *hold = &zkl_holds[i];
+
+		if (!hold->of_job && hold->job_tick == 0)
+			continue;
+		if (job == NULL || hold->token > job->token)
+			job = hold;
+	}
 	return job;
 }
 
+/* Sets the token to that of the named lock, or by default of the running job. */
 static void
 choose_token(ZklBatchRequest *request, const char *procedure)
 {
@@ -208,13 +272,14 @@ choose_token(ZklBatchRequest *request, const char *procedure)
 	request->token = zkl_guard_fencing_token(name, true);
 }
 
+/* The body of all three procedures. */
 static Datum
-call(FunctionCallInfo fcinfo, const char *procedure, ZklBatchRequest *request)
+call(FunctionCallInfo fcinfo, const char *procedure, const Options *options, ZklBatchRequest *request)
 {
 	const ZklHold *job = running_job();
 
 	zkl_refuse_wrong_process();
-	read_arguments(fcinfo, request);
+	read_arguments(fcinfo, options, request);
 
 	/* Only a job with a target has a transaction-level lock. */
 	if (job != NULL && job->backend_count == 0)
@@ -249,7 +314,7 @@ zkl_batch_move(PG_FUNCTION_ARGS)
 {
 	ZklBatchRequest request = {.deletes = true, .copies = true};
 
-	return call(fcinfo, "zk_batch_move", &request);
+	return call(fcinfo, "zk_batch_move", &copy_options, &request);
 }
 
 /* zk_batch_copy: the same, and overwrite boolean */
@@ -258,9 +323,9 @@ zkl_batch_copy(PG_FUNCTION_ARGS)
 {
 	ZklBatchRequest request = {.copies = true};
 
-	zkl_require_argument(fcinfo, ARG_OVERWRITE, "overwrite");
-	request.overwrites = PG_GETARG_BOOL(ARG_OVERWRITE);
-	return call(fcinfo, "zk_batch_copy", &request);
+	zkl_require_argument(fcinfo, COPY_ARG_OVERWRITE, "overwrite");
+	request.overwrites = PG_GETARG_BOOL(COPY_ARG_OVERWRITE);
+	return call(fcinfo, "zk_batch_copy", &copy_options, &request);
 }
 
 /* zk_batch_purge: the same as zk_batch_move, without destination and destination_table */
@@ -269,5 +334,5 @@ zkl_batch_purge(PG_FUNCTION_ARGS)
 {
 	ZklBatchRequest request = {.deletes = true};
 
-	return call(fcinfo, "zk_batch_purge", &request);
+	return call(fcinfo, "zk_batch_purge", &purge_options, &request);
 }

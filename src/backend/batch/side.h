@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * side.h
- *	  The source or the destination of a batch: its transactions, and its table.
+ *	  The source or the destination of a batch, and its transactions.
  *
  * A transaction has one of two sets of settings. The user's condition and the table's triggers run with
  * the database's own time zone and search path. Values are printed, and catalogs are read, with neutral
@@ -11,9 +11,10 @@
  *
  *-------------------------------------------------------------------------
  */
-#ifndef ZKL_SIDE_H
-#define ZKL_SIDE_H
+#ifndef ZKL_BATCH_SIDE_H
+#define ZKL_BATCH_SIDE_H
 
+#include "backend/batch/definition.h"
 #include "backend/batch/link.h"
 
 /* What a batch does with a table. The source of a move has the first three. */
@@ -24,41 +25,11 @@
 #define ZKL_USE_MOVE_TO		0x10
 #define ZKL_USE_OVERWRITE	0x20
 
-/* All names here are quoted for SQL. */
-typedef struct ZklColumn
+typedef enum ZklSettings
 {
-	const char *name;
-	const char *type;			/* the base type, without a modifier */
-	bool		is_generated;
-	bool		is_identity;	/* GENERATED ALWAYS */
-	bool		is_varlena;
-	bool		has_oids;
-	const char *equals;			/* in the key: the operator of the index */
-	const char *collate;		/* in the key: its COLLATE clause, or "" */
-	const char *equality;		/* in the key: differs if other values are
-								 * equal */
-} ZklColumn;
-
-/* A foreign key that deletes or changes rows when the row to which they refer is deleted. */
-typedef struct ZklReferrer
-{
-	const char *table;
-	const char *join;			/* of that table as "r" with the deleted rows
-								 * as "g" */
-} ZklReferrer;
-
-typedef struct ZklTable
-{
-	const char *name;			/* with its schema */
-	List	   *columns;		/* of ZklColumn, the key first */
-	int			nkeys;
-	bool		is_keyless;		/* the place of a row serves as its key */
-	bool		has_same_key;	/* a destination, as its source */
-	bool		refers_to_itself;
-	bool		has_delete_triggers;
-	List	   *referrers;		/* of ZklReferrer */
-	const char *publications;	/* array of those that publish its deletions */
-} ZklTable;
+	ZKL_SETTINGS_OWN,
+	ZKL_SETTINGS_NEUTRAL
+} ZklSettings;
 
 typedef struct ZklSide
 {
@@ -73,8 +44,22 @@ typedef struct ZklSide
 	ZklTable	table;
 } ZklSide;
 
-/* side.c. The side on which the batch last waited. Errors from there name it. */
+/* The side for which the batch is waiting, or NULL. An error names that side. */
 extern const ZklSide *zkl_side_at_fault;
+
+/* Does the batch make one of these uses of the side's table? */
+static inline bool
+zkl_side_uses(const ZklSide *side, int uses)
+{
+	return (side->uses & uses) != 0;
+}
+
+/* Is the side in another database? */
+static inline bool
+zkl_side_is_remote(const ZklSide *side)
+{
+	return side->link->server != NULL;
+}
 
 /* Runs the statements that were added to the side's link. */
 extern void zkl_side_run(const ZklSide *side);
@@ -90,10 +75,11 @@ extern void zkl_side_set_encoding(const ZklSide *side, int encoding);
 
 /* Begins a transaction with the database's own settings. It commits durably. */
 extern void zkl_side_begin(const ZklSide *side);
-extern void zkl_side_end(const ZklSide *side, bool commit);
+extern void zkl_side_commit(const ZklSide *side);
+extern void zkl_side_rollback(const ZklSide *side);
 
-/* Adds a statement that selects the neutral settings, or the database's own. */
-extern void zkl_side_set_neutral(const ZklSide *side, bool neutral);
+/* Adds a statement that selects these settings. */
+extern void zkl_side_select(const ZklSide *side, ZklSettings settings);
 
 /*
  * Presents the token: in another database with the next statements, and in this one at once. There, no
@@ -101,22 +87,4 @@ extern void zkl_side_set_neutral(const ZklSide *side, bool neutral);
  */
 extern void zkl_side_present(const ZklSide *side, Oid procedure, const char *resource, int64 token);
 
-/* table.c. These need the neutral settings. Finds side->fence, or raises an error. */
-extern void zkl_table_find_fence(ZklSide *side);
-
-/* Adds a query whose value changes with the definition of the table. */
-extern ZklRows *zkl_table_add_version(const ZklSide *side);
-
-/* Is the result of that query the version for which the side was described? */
-extern bool zkl_table_has_version(const ZklSide *side, const ZklRows *version);
-
-/*
- * Fills in side->table, or raises an error if the batch cannot use the table. For a destination,
- * "source" must be described. That keeps only the columns which are copied.
- */
-extern void zkl_table_describe(ZklSide *side, ZklSide *source);
-
-/* Returns the position of the column with this name, or -1. */
-extern int	zkl_table_find_column(const ZklTable *table, const char *name);
-
-#endif							/* ZKL_SIDE_H */
+#endif							/* ZKL_BATCH_SIDE_H */

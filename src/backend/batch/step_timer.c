@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * watchdog.c
+ * step_timer.c
  *	  Limit the time of a batch's steps, and end the waits of libpq that ignore a cancel.
  *
  * dblink uses libpq in blocking mode. It cannot be interrupted while it sends a chunk to a server that
@@ -26,7 +26,7 @@
 #include "utils/timeout.h"
 #include "utils/timestamp.h"
 
-#include "backend/batch/watchdog.h"
+#include "backend/batch/step_timer.h"
 #include "common/clock.h"
 
 #define PERIOD_MS			100
@@ -56,14 +56,16 @@ may_lead_to_server(int descriptor)
 	if (address.sun_family != AF_UNIX)
 		return address.sun_family == AF_INET || address.sun_family == AF_INET6;
 	length = sizeof(address) - 1;
+	if (getpeername(descriptor, (struct sockaddr *) &address, &length) < 0)
+		return false;
 
 	/* The name of an abstract socket begins with a zero byte. */
-	return getpeername(descriptor, (struct sockaddr *) &address, &length) == 0 && strstr(address.sun_path + 1, ".s.PGSQL.") != NULL;
+	return strstr(address.sun_path + 1, ".s.PGSQL.") != NULL;
 }
 
 /* Safe in a signal handler. */
 int
-zkl_watchdog_new_socket(void)
+zkl_step_new_socket(void)
 {
 	for (int descriptor = 0; descriptor < DESCRIPTORS; descriptor++)
 		if (!existed[descriptor] && may_lead_to_server(descriptor))
@@ -78,11 +80,11 @@ on_timer(void)
 	if (has_deadline && zkl_now() >= deadline)
 		expired = QueryCancelPending = InterruptPending = true;
 	if (blocking != ZKL_SOCKET_NONE && (QueryCancelPending || ProcDiePending))
-		(void) shutdown(blocking == ZKL_SOCKET_NEW ? zkl_watchdog_new_socket() : blocking, SHUT_RDWR);
+		(void) shutdown(blocking == ZKL_SOCKET_NEW ? zkl_step_new_socket() : blocking, SHUT_RDWR);
 }
 
 void
-zkl_watchdog_start(void)
+zkl_step_timer_start(void)
 {
 	if (!has_timer)
 		timer = RegisterTimeout(USER_TIMEOUT, on_timer);
@@ -93,7 +95,7 @@ zkl_watchdog_start(void)
 }
 
 bool
-zkl_watchdog_stop(void)
+zkl_step_timer_stop(void)
 {
 	disable_timeout(timer, false);
 
@@ -104,17 +106,23 @@ zkl_watchdog_stop(void)
 }
 
 void
-zkl_watchdog_step(bool limited)
+zkl_step_begin_unlimited(void)
 {
 	has_deadline = false;
 	CHECK_FOR_INTERRUPTS();
 	expired = false;
-	deadline = zkl_now() + ZKL_MS(ZKL_STEP_SECONDS * 1000);
-	has_deadline = limited;
 }
 
 void
-zkl_watchdog_block(int socket)
+zkl_step_begin(void)
+{
+	zkl_step_begin_unlimited();
+	deadline = zkl_now() + ZKL_MS(ZKL_STEP_SECONDS * 1000);
+	has_deadline = true;
+}
+
+void
+zkl_step_blocks_on(int socket)
 {
 	for (int descriptor = 0; socket == ZKL_SOCKET_NEW && descriptor < DESCRIPTORS; descriptor++)
 		existed[descriptor] = may_lead_to_server(descriptor);

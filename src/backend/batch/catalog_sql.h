@@ -1,0 +1,32 @@
+/*-------------------------------------------------------------------------
+ *
+ * catalog_sql.h
+ *	  Parts of the queries that read the catalog beside a batch's table.
+ *
+ * The queries run on PostgreSQL 13 or later. They need not qualify names, because the neutral search
+ * path has only pg_catalog.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_BATCH_CATALOG_SQL_H
+#define ZKL_BATCH_CATALOG_SQL_H
+
+/*
+ * A FROM list. The table with the OID {oid} is "c". The array "tree" has that OID and those of the table's
+ * partitions. The array "family" has those of its ancestors too.
+ */
+#define ZKL_TABLE_AND_FAMILY \
+	"(SELECT * FROM pg_class WHERE oid = {oid}::oid) c, " \
+	"LATERAL (SELECT ARRAY(SELECT c.oid UNION SELECT relid FROM pg_partition_tree(c.oid)) OFFSET 0) t (tree), " \
+	"LATERAL (SELECT tree || ARRAY(SELECT relid::oid FROM pg_partition_ancestors(c.oid)) OFFSET 0) f (family) "
+
+/* Does the tree have a trigger for DELETE? The flag 8 is TRIGGER_TYPE_DELETE. */
+#define ZKL_HAS_DELETE_TRIGGERS \
+	"EXISTS (SELECT FROM pg_trigger WHERE tgrelid = ANY (tree) AND NOT tgisinternal AND tgtype & 8 <> 0)"
+
+/* The name of a column. quote_ident() depends on the server's keywords, and the two sides compare names. */
+#define ZKL_COLUMN_NAME		"'\"' || replace(attname::text, '\"', '\"\"') || '\"'"
+
+#endif							/* ZKL_BATCH_CATALOG_SQL_H */

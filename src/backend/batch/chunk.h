@@ -1,0 +1,28 @@
+/*-------------------------------------------------------------------------
+ *
+ * chunk.h
+ *	  Move, copy or purge one chunk of rows.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_BATCH_CHUNK_H
+#define ZKL_BATCH_CHUNK_H
+
+#include "backend/batch/state.h"
+
+typedef enum ZklChunkOutcome
+{
+	ZKL_CHUNK_DONE,				/* committed */
+	ZKL_CHUNK_DIFFERS,			/* rolled back, because a copy differs */
+	ZKL_CHUNK_ALTERED			/* rolled back, because a table was altered */
+} ZklChunkOutcome;
+
+/*
+ * Processes the rows with these keys, and adds them to the counts unless a table was altered. Reduces
+ * keys->nrows if fewer rows fit into a chunk. No transaction may be open.
+ */
+extern ZklChunkOutcome zkl_chunk_run(ZklBatch *batch, ZklRows *keys);
+
+#endif							/* ZKL_BATCH_CHUNK_H */

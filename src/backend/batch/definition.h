@@ -1,0 +1,83 @@
+/*-------------------------------------------------------------------------
+ *
+ * definition.h
+ *	  What a batch knows about a table.
+ *
+ * All names are quoted for SQL.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_BATCH_DEFINITION_H
+#define ZKL_BATCH_DEFINITION_H
+
+#include "nodes/pg_list.h"
+
+#include "backend/batch/template.h"
+
+typedef struct ZklColumn
+{
+	const char *name;
+	const char *type;			/* the base type, without a modifier */
+	bool		is_generated;
+	bool		is_identity;	/* GENERATED ALWAYS */
+	bool		is_varlena;
+	bool		has_oids;		/* can refer to large objects */
+
+	/* The rest is set only for the columns of the key. */
+	const char *equals;			/* the operator of the index */
+	const char *collate;		/* the index's COLLATE clause, or "" */
+	const char *equality;		/* is the same for two columns that consider
+								 * the same values equal */
+} ZklColumn;
+
+/* A foreign key that deletes or changes rows when the row to which they refer is deleted. */
+typedef struct ZklReferrer
+{
+	const char *table;
+	const char *join;			/* of that table as "r" with the deleted rows
+								 * as "g" */
+} ZklReferrer;
+
+typedef struct ZklTable
+{
+	const char *name;			/* with its schema */
+	List	   *columns;		/* of ZklColumn, the key first */
+	int			nkeys;
+	bool		is_keyless;		/* tableoid and ctid serve as the key */
+	bool		has_same_key;	/* a destination, as its source */
+	bool		refers_to_itself;
+	bool		has_delete_triggers;
+	List	   *referrers;		/* of ZklReferrer */
+	const char *publications;	/* array of those that publish its deletions */
+} ZklTable;
+
+static inline ZklColumn *
+zkl_column_at(const ZklTable *table, int position)
+{
+	return list_nth(table->columns, position);
+}
+
+/* Returns the position of the column with this name, or -1. */
+static inline int
+zkl_find_column(const ZklTable *table, const char *name)
+{
+	for (int i = 0; i < list_length(table->columns); i++)
+		if (strcmp(zkl_column_at(table, i)->name, name) == 0)
+			return i;
+	return -1;
+}
+
+/* Returns a key for a message. "values" begins with the columns of the key. */
+static inline char *
+zkl_describe_key(const ZklTable *table, char **values)
+{
+	StringInfo	key = makeStringInfo();
+
+	for (int i = 0; i < table->nkeys; i++)
+		zkl_append_item(key, ", ", psprintf("%s = %s", zkl_column_at(table, i)->name, values[i]));
+	return key->data;
+}
+
+#endif							/* ZKL_BATCH_DEFINITION_H */

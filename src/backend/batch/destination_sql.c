@@ -1,0 +1,147 @@
+/*-------------------------------------------------------------------------
+ *
+ * destination_sql.c
+ *	  Build the statements that a batch runs in its destination.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "backend/batch/chunk_sql.h"
+#include "backend/batch/destination_sql.h"
+#include "backend/batch/template.h"
+
+/* Returns the destination's column for the source's column at this position. */
+static const ZklColumn *
+column_for(const ZklTable *table, const ZklTable *source, int position)
+{
+	const char *name = zkl_column_at(source, position)->name;
+
+	return zkl_column_at(table, zkl_find_column(table, name));
+}
+
+/* Replaces a row whose text differs. */
+static const char *const overwrite_row =
+"UPDATE SET {assignments} "
+"WHERE ROW({old})::pg_catalog.text OPERATOR(pg_catalog.<>) ROW({new})::pg_catalog.text COLLATE pg_catalog.\"C\"";
+
+/* Returns what follows ON CONFLICT DO. */
+static const char *
+conflict_action(const ZklSide *destination, const ZklTable *source)
+{
+	StringInfo	assignments = makeStringInfo();
+	StringInfo	old_row = makeStringInfo();
+	StringInfo	new_row = makeStringInfo();
+
+	for (int i = 0; i < list_length(source->columns); i++)
+	{
+		const ZklColumn *column = column_for(&destination->table, source, i);
+
+		if (column->is_generated || column->is_identity)
+			continue;
+		zkl_append_item(assignments, ", ", psprintf("%s = excluded.%s", column->name, column->name));
+		zkl_append_item(old_row, ", ", psprintf("t.%s", column->name));
+		zkl_append_item(new_row, ", ", psprintf("excluded.%s", column->name));
+	}
+	if (!zkl_side_uses(destination, ZKL_USE_OVERWRITE) || assignments->len == 0)
+		return "NOTHING";
+	return zkl_fill(overwrite_row, "assignments", assignments->data, "old", old_row->data, "new", new_row->data, NULL);
+}
+
+/* Returns a plain INSERT of the chunk. */
+static char *
+plain_insert(const ZklTable *table, const ZklTable *source)
+{
+	StringInfo	names = makeStringInfo();
+	StringInfo	values = makeStringInfo();
+
+	for (int i = 0; i < list_length(source->columns); i++)
+	{
+		const ZklColumn *column = column_for(table, source, i);
+
+		if (column->is_generated)
+			continue;
+		zkl_append_item(names, ", ", column->name);
+		zkl_append_item(values, ", ", psprintf("\"zk %d\"::%s", i, column->type));
+	}
+	return zkl_fill("INSERT INTO {table} AS t ({names}) OVERRIDING SYSTEM VALUE SELECT {values} FROM {chunk}",
+					"table", table->name,
+					"names", names->data,
+					"values", values->data,
+					"chunk", zkl_chunk_rows(list_length(source->columns)),
+					NULL);
+}
+
+/*
+ * Writes the rows, and counts those that it has written. It runs even if an equal copy exists, because it
+ * then waits for a transaction that deletes that copy.
+ */
+static const char *const insert_rows =
+"WITH written AS ({insert} ON CONFLICT ({key}) DO {action} RETURNING 1) "
+"SELECT pg_catalog.count(*) FROM written";
+
+/* Returns the statement "insert". */
+static char *
+build_insert(const ZklSide *destination, const ZklTable *source)
+{
+	const ZklTable *table = &destination->table;
+	StringInfo	key = makeStringInfo();
+
+	for (int i = 0; i < table->nkeys; i++)
+		zkl_append_item(key, ", ", zkl_column_at(table, i)->name);
+	return zkl_fill(insert_rows,
+					"insert", plain_insert(table, source),
+					"key", key->data,
+					"action", conflict_action(destination, source),
+					NULL);
+}
+
+/*
+ * Looks up the copy of each row, and returns those that differ. This is a statement of its own, so that it
+ * sees the effects of all triggers.
+ */
+static const char *const compare_rows =
+"SELECT * "
+"FROM (SELECT " ZKL_POSITION ", (SELECT CASE {cases} ELSE -1 END FROM {table} t WHERE {has_key}) AS differs "
+"  FROM {chunk} "
+"  OFFSET 0) r "
+"WHERE differs IS DISTINCT FROM -1";
+
+/* Returns the text of a column of "t". concat() calls the output function; a cast to text can lose data. */
+static char *
+printed(const ZklColumn *column)
+{
+	return zkl_fill("CASE WHEN num_nulls(t.{name}) = 0 THEN concat(t.{name}) END", "name", column->name, NULL);
+}
+
+/* Returns the statement "compare". */
+static char *
+build_compare(const ZklTable *table, const ZklTable *source)
+{
+	StringInfo	cases = makeStringInfo();
+
+	for (int i = 0; i < list_length(source->columns); i++)
+	{
+		const char *text = printed(column_for(table, source, i));
+
+		appendStringInfo(cases, " WHEN %s COLLATE \"C\" IS DISTINCT FROM \"zk %d\" THEN %d", text, i, i);
+	}
+	return zkl_fill(compare_rows,
+					"cases", cases->data,
+					"table", table->name,
+					"has_key", zkl_chunk_has_key(table, "t", source),
+					"chunk", zkl_chunk_rows(list_length(source->columns)),
+					NULL);
+}
+
+ZklDestinationSql
+zkl_destination_sql(const ZklSide *destination, const ZklTable *source)
+{
+	ZklDestinationSql sql;
+
+	sql.insert = build_insert(destination, source);
+	sql.compare = build_compare(&destination->table, source);
+	return sql;
+}

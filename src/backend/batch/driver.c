@@ -1,0 +1,240 @@
+/*-------------------------------------------------------------------------
+ *
+ * driver.c
+ *	  Move, copy or purge the rows of a table in chunks.
+ *
+ * The batch lists the keys of the rows that meet the condition, once. A condition such as "the oldest
+ * day" therefore keeps its meaning, and a steady writer cannot keep the batch running. It then processes
+ * those keys in chunks; chunk.c has the steps. If a chunk finds that a table was altered, the batch reads
+ * and checks the definitions again, and repeats the chunk.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "miscadmin.h"
+#include "utils/memutils.h"
+#include "utils/portal.h"
+
+#include "backend/batch/chunk.h"
+#include "backend/batch/driver.h"
+#include "backend/batch/explain.h"
+#include "backend/batch/prepare.h"
+#include "backend/batch/step_timer.h"
+#include "backend/latch.h"
+#include "common/clock.h"
+
+#define PROGRESS_PERIOD		ZKL_MS(10000)
+
+/* The most keys that are in memory, and therefore in one chunk. */
+#define MAX_KEYS			10000
+
+/* How often one chunk is tried if the definition of a table keeps changing. */
+#define MAX_TRIES			5
+
+/* Checks all rows before any is changed. Then lists their keys, or counts them for a dry run. */
+static void
+list_rows(ZklBatch *batch)
+{
+	const ZklSide *source = &batch->source;
+	const ZklSourceSql *sql = &batch->source_sql;
+
+	zkl_side_begin(source);
+	if (sql->check != NULL)
+		zkl_refuse_hazard(source, sql, zkl_only_value(zkl_side_query(source, 1, sql->check)));
+	if (batch->request->dry_run)
+	{
+		batch->counts.done = zkl_only_number(zkl_side_query(source, 1, sql->count));
+		zkl_side_rollback(source);
+		return;
+	}
+	(void) zkl_side_query(source, 0, sql->list);
+	batch->has_cursor = true;
+	zkl_side_commit(source);
+}
+
+/* Returns the keys for a whole number of chunks, or the last ones. */
+static ZklRows
+fetch_keys(const ZklBatch *batch)
+{
+	const ZklSide *source = &batch->source;
+	int			count = MAX_KEYS - MAX_KEYS % Min(batch->request->chunk_rows, MAX_KEYS);
+	ZklRows    *keys;
+
+	zkl_step_begin();
+	zkl_side_begin(source);
+	zkl_side_select(source, ZKL_SETTINGS_NEUTRAL);
+	keys = zkl_side_query(source, source->table.nkeys, psprintf("FETCH %d FROM " ZKL_BATCH_CURSOR, count));
+	zkl_side_commit(source);
+	return *keys;
+}
+
+/* Sleeps between two chunks. */
+static void
+delay(int64 microseconds)
+{
+	static uint32 wait_event = 0;
+	ZklTime		end = zkl_now() + microseconds;
+
+	zkl_step_begin_unlimited();
+	while (zkl_now() < end)
+		zkl_sleep((end - zkl_now()) / 1000, &wait_event, "ZklockBatchDelay");
+}
+
+/* Describes the tables again after a chunk was tried this often. The listed keys must still be valid. */
+static void
+describe_again(ZklBatch *batch, int tries)
+{
+	const char *list = batch->source_sql.list;
+
+	zkl_batch_describe(batch);
+	if (tries == MAX_TRIES || strcmp(list, batch->source_sql.list) != 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("%s or its destination was altered during the batch", batch->source.label),
+				 errhint("Run the batch again.")));
+}
+
+/* Processes a chunk of the first keys, and returns their number. */
+static int
+run_next_chunk(ZklBatch *batch, const ZklRows *keys)
+{
+	for (int tries = 1;; tries++)
+	{
+		ZklRows		first = *keys;
+
+		first.nrows = Min(keys->nrows, batch->request->chunk_rows);
+		zkl_step_begin();
+		if (zkl_chunk_run(batch, &first) != ZKL_CHUNK_ALTERED)
+			return first.nrows;
+		describe_again(batch, tries);
+		delay(batch->request->chunk_delay);
+	}
+}
+
+/* Processes all listed keys. */
+static void
+run_chunks(ZklBatch *batch)
+{
+	MemoryContext for_keys = AllocSetContextCreate(batch->context, "zklock batch keys", ALLOCSET_DEFAULT_SIZES);
+	MemoryContext for_chunk = AllocSetContextCreate(batch->context, "zklock batch chunk", ALLOCSET_DEFAULT_SIZES);
+	ZklTime		next_report = zkl_now() + PROGRESS_PERIOD;
+	ZklRows		keys = {0};
+
+	for (bool is_first = true;; is_first = false)
+	{
+		int			count;
+
+		if (keys.nrows == 0)
+		{
+			MemoryContextReset(for_keys);
+			MemoryContextSwitchTo(for_keys);
+			keys = fetch_keys(batch);
+		}
+		MemoryContextSwitchTo(for_chunk);
+		if (keys.nrows == 0)
+			break;
+		if (zkl_now() >= next_report)
+		{
+			zkl_explain_progress(batch);
+			next_report = zkl_now() + PROGRESS_PERIOD;
+		}
+		if (!is_first)
+			delay(batch->request->chunk_delay);
+
+		count = run_next_chunk(batch, &keys);
+		keys.values += count;
+		keys.nrows -= count;
+		MemoryContextReset(for_chunk);
+	}
+	MemoryContextSwitchTo(batch->context);
+}
+
+/* The whole call, without the handling of errors. */
+static void
+run_batch(ZklBatch *batch)
+{
+	zkl_step_begin();
+	zkl_batch_connect(batch);
+	zkl_batch_describe(batch);
+
+	/* The time for the list depends on the size of the table. */
+	zkl_step_begin_unlimited();
+	list_rows(batch);
+	if (!batch->request->dry_run)
+		run_chunks(batch);
+	zkl_explain_result(batch);
+}
+
+/* Frees what would outlast the call. Returns true if the step timer has canceled the batch. */
+static bool
+clean_up(ZklBatch *batch)
+{
+	bool		expired = zkl_step_timer_stop();
+	Portal		cursor = NULL;
+
+	zkl_link_close(&batch->source_link);
+	zkl_link_close(&batch->destination_link);
+
+	/* The abort drops a cursor that was never committed. */
+	if (batch->has_cursor && !zkl_side_is_remote(&batch->source))
+		cursor = GetPortalByName(ZKL_BATCH_CURSOR);
+	if (cursor != NULL && cursor->createSubid == InvalidSubTransactionId)
+		PortalDrop(cursor, false);
+	return expired;
+}
+
+/* Names the side in the context of a cancel, because the guard can replace the message. */
+static void
+cancel_context(void *arg)
+{
+	if (zkl_side_at_fault != NULL && geterrcode() == ERRCODE_QUERY_CANCELED)
+		errcontext("%s", zkl_side_at_fault->label);
+}
+
+/* For PG_CATCH. Cleans up, and throws the completed error again. */
+static void
+fail(ZklBatch *batch)
+{
+	ErrorData  *error;
+	bool		expired;
+
+	MemoryContextSwitchTo(batch->context);
+	error = CopyErrorData();
+	FlushErrorState();
+	expired = clean_up(batch);
+
+	/*
+	 * The step timer ends a connection when a cancel is pending. The caller
+	 * must then see the cancel, and not the lost connection.
+	 */
+	if (error->sqlerrcode == ERRCODE_SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION ||
+		error->sqlerrcode == ERRCODE_CONNECTION_FAILURE)
+		CHECK_FOR_INTERRUPTS();
+	zkl_explain_error(batch, error, expired);
+	ReThrowError(error);
+}
+
+void
+zkl_batch_run(const ZklBatchRequest *request)
+{
+	ZklBatch   *batch = zkl_batch_create(request);
+	ErrorContextCallback context = {.previous = error_context_stack, .callback = cancel_context};
+
+	zkl_side_at_fault = NULL;
+	error_context_stack = &context;
+	zkl_step_timer_start();
+	PG_TRY();
+	{
+		run_batch(batch);
+	}
+	PG_CATCH();
+	{
+		fail(batch);
+	}
+	PG_END_TRY();
+	(void) clean_up(batch);
+	error_context_stack = context.previous;
+}

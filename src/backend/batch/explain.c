@@ -1,0 +1,187 @@
+/*-------------------------------------------------------------------------
+ *
+ * explain.c
+ *	  Tell the caller what a batch has done, and why it has failed.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "backend/batch/explain.h"
+#include "backend/batch/step_timer.h"
+#include "common/encoding.h"
+
+/* Returns the noun for this number of rows. */
+static const char *
+rows_word(int64 count)
+{
+	return count == 1 ? "row" : "rows";
+}
+
+/* Returns the words that precede the number of rows. */
+static const char *
+verb_of(const ZklBatchRequest *request)
+{
+	if (request->dry_run)
+		return "dry run found";
+	if (!request->copies)
+		return "purged";
+	if (request->deletes)
+		return "moved";
+	return "copied";
+}
+
+/* "when" ends the message. */
+static void
+report_rows(const ZklBatch *batch, const char *when)
+{
+	int64		done = batch->counts.done;
+	int64		present = batch->counts.present;
+
+	ereport(NOTICE,
+			(errmsg("%s %lld %s of %s%s",
+					verb_of(batch->request), (long long) done, rows_word(done), batch->source.label, when),
+			 present > 0 ? errdetail("The destination already had %lld more.", (long long) present) : 0,
+			 errhidecontext(true)));
+}
+
+void
+zkl_explain_progress(const ZklBatch *batch)
+{
+	report_rows(batch, " so far");
+}
+
+/*
+ * Reports the rows that no longer met the condition. Usually the application has changed them, which is
+ * harmless. If the condition has a subquery, the batch may have deleted rows that the subquery reads.
+ */
+static void
+report_changed_rows(const ZklBatch *batch)
+{
+	int64		changed = batch->counts.changed;
+	bool		has_subquery = zkl_has_subquery(batch->request->condition);
+	const char *hint = "Each chunk checks the condition again. It must not depend on rows that the batch deletes.";
+
+	ereport(has_subquery ? WARNING : NOTICE,
+			(errmsg("left %lld %s of %s that no longer met the condition",
+					(long long) changed, rows_word(changed), batch->source.label),
+			 has_subquery ? errhint("%s", hint) : 0));
+}
+
+/* Returns the remedy for a copy that differs. */
+static const char *
+hint_for_difference(const ZklBatch *batch)
+{
+	const char *alternative = "";
+
+	if (!batch->destination.table.has_same_key)
+		return "The keys of the tables differ, so two rows of the source can have one key there. "
+			"Compare the keys, then the column types and triggers.";
+	if (!batch->request->deletes && !batch->request->overwrites)
+		alternative = ", or set overwrite";
+	return psprintf("If the destination already had a row with that key, delete the wrong one of the two%s. "
+					"Otherwise compare the column types of both tables, and check the destination's triggers.",
+					alternative);
+}
+
+/* Reports the first copy that differs, at this level. */
+static void
+report_difference(const ZklBatch *batch, int level)
+{
+	const char *rows = "Rows not copied";
+
+	if (batch->request->deletes)
+		rows = "Each chunk with such a row was rolled back. Rows left in the source";
+	ereport(level,
+			(errcode(ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION),
+			 errmsg("%s %s", batch->destination.label, batch->difference),
+			 errdetail("%s: %lld.", rows, (long long) batch->counts.refused),
+			 errhint("%s", hint_for_difference(batch))));
+}
+
+void
+zkl_explain_result(const ZklBatch *batch)
+{
+	const ZklBatchCounts *counts = &batch->counts;
+	const char *source = batch->source.label;
+
+	report_rows(batch, "");
+	if (counts->locked > 0)
+		ereport(WARNING,
+				(errmsg("left %lld locked %s in %s", (long long) counts->locked, rows_word(counts->locked), source),
+				 errhint("The next batch takes the rows that still meet its condition.")));
+	if (counts->changed > 0)
+		report_changed_rows(batch);
+	if (counts->vanished > 0 && batch->source.table.is_keyless)
+		ereport(WARNING,
+				(errmsg("lost track of %lld %s of %s, which has no key",
+						(long long) counts->vanished, rows_word(counts->vanished), source),
+				 errdetail("They were updated or deleted during the call, or the table was rewritten."),
+				 errhint("The next batch takes the rows that still meet its condition.")));
+	if (counts->refused > 0)
+		report_difference(batch, ERROR);
+}
+
+/* Returns the usual remedy for an error of the source's own statements, or NULL. */
+static char *
+hint_for_source(int sqlerrcode)
+{
+	switch (sqlerrcode)
+	{
+		case ERRCODE_INSUFFICIENT_PRIVILEGE:
+			return pstrdup("The batch's role must be able to read all rows of the tables in the condition, "
+						   "and of those whose foreign keys cascade from the source table.");
+		case ERRCODE_FOREIGN_KEY_VIOLATION:
+			return pstrdup("Move or purge the rows that refer to them first.");
+		case ERRCODE_INVALID_CURSOR_NAME:
+			return pstrdup("Connect to the source directly, or through a pooler in session mode.");
+		default:
+			return NULL;
+	}
+}
+
+/* Replaces the message of the step timer's cancel. */
+static void
+explain_expiry(const ZklSide *side, ErrorData *error)
+{
+	error->sqlerrcode = ERRCODE_QUERY_CANCELED;
+	error->message = psprintf("%s has not completed a step of the batch within %d seconds",
+							  side->label, ZKL_STEP_SECONDS);
+	error->detail = NULL;
+	error->hint = pstrdup("Check that the server and its synchronous standbys respond. "
+						  "If it is only slow, lower chunk_rows.");
+}
+
+/* Returns a text of another encoding in a form that a message can contain. */
+static char *
+show(const char *text)
+{
+	if (text == NULL)
+		return NULL;
+	return zkl_show_bytes(text, ZKL_TEXT_MESSAGE);
+}
+
+/* The side becomes a part of the message, because zk_jobs keeps only that part of an error. */
+void
+zkl_explain_error(const ZklBatch *batch, ErrorData *error, bool expired)
+{
+	const ZklSide *side = zkl_side_at_fault;
+
+	if (expired)
+		explain_expiry(side != NULL ? side : &batch->source, error);
+	else if (side != NULL && error->sqlerrcode != ERRCODE_QUERY_CANCELED)
+	{
+		error->message = psprintf("%s: %s", side->label, error->message);
+		if (error->hint == NULL && side == &batch->source && batch->source_sql.list != NULL)
+			error->hint = hint_for_source(error->sqlerrcode);
+	}
+	if (batch->encoding != GetDatabaseEncoding())
+	{
+		error->message = show(error->message);
+		error->detail = show(error->detail);
+		error->hint = show(error->hint);
+		error->context = show(error->context);
+	}
+}

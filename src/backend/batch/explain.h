@@ -1,0 +1,24 @@
+/*-------------------------------------------------------------------------
+ *
+ * explain.h
+ *	  Tell the caller what a batch has done, and why it has failed.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_BATCH_EXPLAIN_H
+#define ZKL_BATCH_EXPLAIN_H
+
+#include "backend/batch/state.h"
+
+/* Reports in a NOTICE how many rows are done so far. */
+extern void zkl_explain_progress(const ZklBatch *batch);
+
+/* Reports the result of the call. Raises an error if it has refused rows. */
+extern void zkl_explain_result(const ZklBatch *batch);
+
+/* Completes an error that ends the call. With "expired", the step timer has caused it. */
+extern void zkl_explain_error(const ZklBatch *batch, ErrorData *error, bool expired);
+
+#endif							/* ZKL_BATCH_EXPLAIN_H */

@@ -1,0 +1,303 @@
+/*-------------------------------------------------------------------------
+ *
+ * source_sql.c
+ *	  Build the statements that a batch runs in its source.
+ *
+ * A statement that contains the user's condition gives the table no alias. The condition therefore means
+ * what it would mean in a plain DELETE. A line break follows it, because it can end in a comment.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "utils/builtins.h"
+#include "utils/formatting.h"
+
+#include "backend/batch/chunk_sql.h"
+#include "backend/batch/source_sql.h"
+#include "backend/batch/template.h"
+
+/* A chunk ends with the row that takes it over this size. Each process holds several copies of a chunk. */
+#define CHUNK_BYTES			(2 * 1024 * 1024)
+
+/* A value counts with this much more than its length. */
+#define VALUE_OVERHEAD		32
+
+/* The rows that the batch takes. The tests of the hazards read them under this name. */
+#define TAKEN				"\"zk taken\""
+
+/* What those tests need of a row: its place and all its columns. */
+#define WHOLE_ROW			"{table}.tableoid AS \"zk table\", {table}.ctid AS \"zk place\", {table}.*"
+
+/* The parts that several statements share. */
+typedef struct Builder
+{
+	const ZklSide *source;
+	const char *table;			/* its name */
+	const char *all;			/* FROM and WHERE for all matching rows */
+	const char *chunk;			/* the keys, as an item of FROM */
+	const char *match;			/* joins them with the matching rows */
+	StringInfo	cases;			/* a WHEN clause for each hazard */
+	ZklSourceSql sql;
+} Builder;
+
+/* Adds a hazard that applies if "test" is true. */
+static void
+add_hazard(Builder *builder, const char *test, const char *problem, const char *hint)
+{
+	ZklHazard  *hazard = palloc(sizeof(ZklHazard));
+
+	appendStringInfo(builder->cases, " WHEN %s THEN %d", test, list_length(builder->sql.hazards));
+	hazard->problem = problem;
+	hazard->hint = hint;
+	builder->sql.hazards = lappend(builder->sql.hazards, hazard);
+}
+
+/*
+ * Does a row that is not taken refer to one that is? The snapshot of a DELETE still shows the rows that it
+ * deletes, and those to which it cascades.
+ */
+static const char *const has_referring_rows =
+"EXISTS (SELECT "
+"  FROM " TAKEN " g "
+"  JOIN {referrer} r ON {join} "
+"  WHERE NOT EXISTS (SELECT FROM " TAKEN
+"    WHERE \"zk table\" OPERATOR(pg_catalog.=) r.tableoid "
+"    AND \"zk place\" OPERATOR(pg_catalog.=) r.ctid))";
+
+/* Refuses rows whose deletion would reach other rows through a foreign key. */
+static void
+add_referrer_hazards(Builder *builder)
+{
+	ListCell   *cell;
+
+	foreach(cell, builder->source->table.referrers)
+	{
+		const ZklReferrer *referrer = lfirst(cell);
+
+		add_hazard(builder,
+				   zkl_fill(has_referring_rows, "referrer", referrer->table, "join", referrer->join, NULL),
+				   psprintf("has rows whose deletion would delete or change rows of %s", referrer->table),
+				   "Move the rows that refer to them first.");
+	}
+}
+
+/* Does a column of OIDs, or of arrays of them, refer to a large object? */
+static const char *const has_large_objects =
+"EXISTS (SELECT "
+"  FROM " TAKEN " g, "
+"    pg_catalog.unnest(ARRAY[g.{column}::{type}]::pg_catalog.oid[]) v (oid), "
+"    pg_catalog.pg_largeobject_metadata m "
+"  WHERE m.oid OPERATOR(pg_catalog.=) v.oid)";
+
+/* Refuses rows that refer to large objects. */
+static void
+add_large_object_hazards(Builder *builder)
+{
+	ListCell   *cell;
+
+	foreach(cell, builder->source->table.columns)
+	{
+		const ZklColumn *column = lfirst(cell);
+
+		if (column->has_oids)
+			add_hazard(builder,
+					   zkl_fill(has_large_objects, "column", column->name, "type", column->type, NULL),
+					   psprintf("refers to large objects in the column %s, which a batch cannot copy", column->name),
+					   "Store the data in a column of type bytea, or exclude those rows in the condition.");
+	}
+}
+
+/* Refuses a deletion that takes fewer rows than its snapshot shows. */
+static void
+add_kept_rows_hazard(Builder *builder)
+{
+	const char *test = "(SELECT pg_catalog.count(*) FROM " TAKEN ") OPERATOR(pg_catalog.<) ({remaining})";
+
+	add_hazard(builder,
+			   zkl_fill(test, "remaining", builder->sql.remaining, NULL),
+			   "has a trigger that prevents the deletion of rows",
+			   "Exclude those rows in the condition.");
+}
+
+/*
+ * Looks up each key, and returns the rows up to the one that fills the chunk. The CTE is read only as far as
+ * the LIMIT needs it, so the rows after the cut are neither locked nor printed.
+ */
+static const char *const read_rows =
+"WITH found AS MATERIALIZED ("
+"  SELECT " ZKL_POSITION ", row_number() OVER w AS number, sum(size) OVER w > {limit} AS is_full{names} "
+"  FROM {chunk}, "
+"    LATERAL (SELECT ({size})::float8 AS size{columns} FROM {table} t WHERE {has_key} OFFSET 0 {lock}) t "
+"  WINDOW w AS (ROWS UNBOUNDED PRECEDING)) "
+"SELECT " ZKL_POSITION ", is_full{names} "
+"FROM found "
+"LIMIT (SELECT number FROM found WHERE is_full LIMIT 1)";
+
+/* Returns the statement "read". */
+static char *
+build_read(const Builder *builder)
+{
+	const ZklTable *table = &builder->source->table;
+	StringInfo	size = makeStringInfo();
+	StringInfo	columns = makeStringInfo();
+	StringInfo	names = makeStringInfo();
+	const char *lock = "";
+
+	appendStringInfo(size, "%d::bigint", VALUE_OVERHEAD * list_length(table->columns));
+	for (int i = 0; i < list_length(table->columns); i++)
+	{
+		const ZklColumn *column = zkl_column_at(table, i);
+
+		if (column->is_varlena)
+			appendStringInfo(size, " + coalesce(octet_length(t.%s::text), 0)", column->name);
+		appendStringInfo(columns, ", t.%s AS c%d", column->name, i);
+		appendStringInfo(names, ", c%d", i);
+	}
+
+	/* A wait for a row could make the application the victim of a deadlock. */
+	if (zkl_side_uses(builder->source, ZKL_USE_DELETE))
+		lock = "FOR UPDATE SKIP LOCKED";
+	return zkl_fill(read_rows,
+					"limit", psprintf("%d", CHUNK_BYTES),
+					"names", names->data,
+					"chunk", builder->chunk,
+					"size", size->data,
+					"columns", columns->data,
+					"table", table->name,
+					"has_key", zkl_chunk_has_key(table, "t", table),
+					"lock", lock,
+					NULL);
+}
+
+/* Returns the statement "list". */
+static char *
+build_list(const Builder *builder)
+{
+	const ZklTable *table = &builder->source->table;
+	StringInfo	key = makeStringInfo();
+	StringInfo	order = makeStringInfo();
+	const char *direction = "";
+
+	/* A row usually refers to an older one, which must be deleted later. */
+	if (zkl_side_uses(builder->source, ZKL_USE_DELETE) && table->refers_to_itself)
+		direction = " DESC";
+	for (int i = 0; i < table->nkeys; i++)
+	{
+		zkl_append_item(key, ", ", zkl_column_at(table, i)->name);
+		zkl_append_item(order, ", ", psprintf("%d%s", i + 1, direction));
+	}
+	return zkl_fill("DECLARE " ZKL_BATCH_CURSOR " NO SCROLL CURSOR WITH HOLD FOR SELECT {key} {all} ORDER BY {order}",
+					"key", key->data,
+					"all", builder->all,
+					"order", order->data,
+					NULL);
+}
+
+/* Returns the statement "check". */
+static char *
+build_check(const Builder *builder)
+{
+	return zkl_fill("WITH " TAKEN " AS NOT MATERIALIZED (SELECT " WHOLE_ROW " {all}) SELECT CASE {cases} END",
+					"table", builder->table,
+					"all", builder->all,
+					"cases", builder->cases->data,
+					NULL);
+}
+
+/* Returns a verdict about the {rows}, and their positions. */
+static const char *const take_rows =
+"WITH " TAKEN " AS ({rows}) "
+"SELECT {verdict}, "
+"  (SELECT pg_catalog.string_agg(" ZKL_POSITION "::pg_catalog.text, ' '::pg_catalog.text) FROM " TAKEN ")";
+
+/* Returns the statement "take". */
+static char *
+build_take(const Builder *builder)
+{
+	const char *template = "SELECT {columns} FROM {table}, {chunk} WHERE {match}";
+	const char *columns = ZKL_POSITION;
+	const char *verdict = "NULL";
+	const char *rows;
+
+	if (zkl_side_uses(builder->source, ZKL_USE_DELETE))
+		template = "DELETE FROM {table} USING {chunk} WHERE {match} RETURNING {columns}";
+	if (builder->sql.check != NULL)
+		columns = zkl_fill(ZKL_POSITION ", " WHOLE_ROW, "table", builder->table, NULL);
+	if (builder->cases->len > 0)
+		verdict = psprintf("CASE %s END", builder->cases->data);
+	rows = zkl_fill(template,
+					"columns", columns,
+					"table", builder->table,
+					"chunk", builder->chunk,
+					"match", builder->match,
+					NULL);
+	return zkl_fill(take_rows, "rows", rows, "verdict", verdict, NULL);
+}
+
+bool
+zkl_has_subquery(const char *condition)
+{
+	char	   *lower = asc_tolower(condition, strlen(condition));
+
+	return strstr(lower, "select") != NULL || strstr(lower, "(table ") != NULL;
+}
+
+/*
+ * Returns the condition for the rows of a chunk. With outdated statistics, the planner could find them
+ * through an index on the condition's columns, which reads all remaining rows each time. IS TRUE prevents
+ * that. A condition with a subquery does without it, because it would also prevent a join with the subquery.
+ */
+static char *
+condition_for_chunk(const char *condition)
+{
+	if (zkl_has_subquery(condition))
+		return psprintf("(%s\n)", condition);
+	return psprintf("(%s\n) IS TRUE", condition);
+}
+
+ZklSourceSql
+zkl_source_sql(const ZklSide *source, bool copies, const char *condition)
+{
+	const ZklTable *table = &source->table;
+	Builder		builder = {.source = source, .table = table->name, .cases = makeStringInfo()};
+	ZklSourceSql *sql = &builder.sql;
+
+	builder.all = psprintf("FROM %s WHERE (%s\n)", table->name, condition);
+	builder.chunk = zkl_chunk_rows(table->nkeys);
+	builder.match = psprintf("%s AND %s", zkl_chunk_has_key(table, table->name, table), condition_for_chunk(condition));
+
+	sql->list = build_list(&builder);
+	sql->count = psprintf("SELECT pg_catalog.count(*) %s", builder.all);
+	sql->read = build_read(&builder);
+	sql->remaining = psprintf("SELECT pg_catalog.count(*) FROM %s, %s WHERE %s",
+							  table->name, builder.chunk, builder.match);
+
+	if (copies)
+	{
+		add_referrer_hazards(&builder);
+		add_large_object_hazards(&builder);
+	}
+	if (sql->hazards != NIL)
+		sql->check = build_check(&builder);
+	if (zkl_side_uses(source, ZKL_USE_DELETE) && table->has_delete_triggers)
+		add_kept_rows_hazard(&builder);
+	sql->take = build_take(&builder);
+	return *sql;
+}
+
+void
+zkl_refuse_hazard(const ZklSide *source, const ZklSourceSql *sql, const char *verdict)
+{
+	const ZklHazard *hazard;
+
+	if (verdict == NULL)
+		return;
+	hazard = list_nth(sql->hazards, pg_strtoint32(verdict));
+	ereport(ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 errmsg("%s %s", source->label, hazard->problem),
+			 errhint("%s", hazard->hint)));
+}

@@ -1,0 +1,66 @@
+/*-------------------------------------------------------------------------
+ *
+ * source_sql.h
+ *	  Build the statements that a batch runs in its source.
+ *
+ * A hazard is a reason to refuse rows. A verdict is a position in the list of hazards, or null if none
+ * applies. "Own" and "neutral" name the settings that a statement needs.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_BATCH_SOURCE_SQL_H
+#define ZKL_BATCH_SOURCE_SQL_H
+
+#include "backend/batch/side.h"
+
+#define ZKL_BATCH_CURSOR	"zk_batch_keys"
+
+/* The columns of the statement "read". */
+enum
+{
+	ZKL_READ_POSITION,			/* of the key in the chunk, from 1 */
+	ZKL_READ_FULL,				/* true if the chunk is cut after this row */
+	ZKL_READ_VALUES				/* the source's columns follow */
+};
+
+/* The columns of the statement "take". */
+enum
+{
+	ZKL_TAKE_VERDICT,
+	ZKL_TAKE_LIST,				/* the positions of the rows, between spaces */
+	ZKL_TAKE_COLUMNS
+};
+
+typedef struct ZklHazard
+{
+	const char *problem;		/* follows the label of the source */
+	const char *hint;
+} ZklHazard;
+
+typedef struct ZklSourceSql
+{
+	/* For all rows that meet the condition: */
+	const char *check;			/* own; returns a verdict. Can be NULL */
+	const char *count;			/* own */
+	const char *list;			/* own; declares the cursor of their keys */
+
+	/* For a chunk of keys: */
+	const char *read;			/* neutral; locks the rows, and returns them */
+	const char *take;			/* own; deletes those that meet the condition */
+	const char *remaining;		/* own; counts those that meet it */
+
+	List	   *hazards;		/* of ZklHazard */
+} ZklSourceSql;
+
+/* The condition must be a complete expression. A copy neither locks nor deletes rows. */
+extern ZklSourceSql zkl_source_sql(const ZklSide *source, bool copies, const char *condition);
+
+/* Raises the error for a verdict, unless that is NULL. */
+extern void zkl_refuse_hazard(const ZklSide *source, const ZklSourceSql *sql, const char *verdict);
+
+/* Does the condition look as if it had a subquery? No safety depends on the result. */
+extern bool zkl_has_subquery(const char *condition);
+
+#endif							/* ZKL_BATCH_SOURCE_SQL_H */

@@ -1,0 +1,74 @@
+/*-------------------------------------------------------------------------
+ *
+ * state.h
+ *	  The arguments and the state of one call of a batch procedure.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_BATCH_STATE_H
+#define ZKL_BATCH_STATE_H
+
+#include "mb/pg_wchar.h"
+
+#include "backend/batch/destination_sql.h"
+#include "backend/batch/source_sql.h"
+
+/* The checked arguments of a call. Texts are in the encoding of this database. */
+typedef struct ZklBatchRequest
+{
+	Oid			procedure;
+	bool		deletes;
+	bool		copies;
+	bool		overwrites;
+	bool		dry_run;
+	const char *source;			/* foreign server; NULL for this database */
+	const char *destination;
+	const char *source_table;	/* a name, in the syntax of SQL */
+	const char *destination_table;
+	const char *condition;
+	const char *date_order;		/* in which the caller prints dates; NULL for
+								 * ISO */
+	int			chunk_rows;
+	int64		chunk_delay;	/* in microseconds */
+	const char *resource;		/* NULL in a dry run */
+	int64		token;
+} ZklBatchRequest;
+
+/* What has become of the listed rows. */
+typedef struct ZklBatchCounts
+{
+	int64		done;			/* moved, copied or purged */
+	int64		present;		/* a copy has found them in the destination */
+	int64		locked;			/* left to other transactions */
+	int64		changed;		/* no longer met the condition */
+	int64		vanished;		/* were no longer found */
+	int64		refused;		/* left because some copies differ */
+} ZklBatchCounts;
+
+typedef struct ZklBatch
+{
+	const ZklBatchRequest *request;
+	MemoryContext context;		/* lasts for the call */
+	ZklLink		source_link;
+	ZklLink		destination_link;
+	ZklSide		source;
+	ZklSide		destination;	/* unused in a purge */
+	int			encoding;		/* of all statements and results */
+	ZklSourceSql source_sql;
+	ZklDestinationSql destination_sql;
+	bool		has_cursor;
+
+	ZklBatchCounts counts;
+	const char *difference;		/* describes the first copy that differs */
+} ZklBatch;
+
+/* Converts a text of this database to the encoding of the batch's statements. */
+static inline const char *
+zkl_batch_encode(const ZklBatch *batch, const char *text)
+{
+	return pg_server_to_any(text, (int) strlen(text), batch->encoding);
+}
+
+#endif							/* ZKL_BATCH_STATE_H */

@@ -1,0 +1,29 @@
+/*-------------------------------------------------------------------------
+ *
+ * table.h
+ *	  Read the definition of a batch's table.
+ *
+ * These functions need a transaction with the neutral settings.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_BATCH_TABLE_H
+#define ZKL_BATCH_TABLE_H
+
+#include "backend/batch/side.h"
+
+/*
+ * Fills in side->table, or raises an error if the batch cannot use the table. For a destination, "source"
+ * must be described, and keeps only the columns that are copied. Otherwise it is NULL.
+ */
+extern void zkl_table_describe(ZklSide *side, ZklSide *source);
+
+/* Adds a query whose value changes with the definition of the table. */
+extern ZklRows *zkl_table_add_version(const ZklSide *side);
+
+/* Is the result of that query the version for which the side was described? */
+extern bool zkl_table_has_version(const ZklSide *side, const ZklRows *version);
+
+#endif							/* ZKL_BATCH_TABLE_H */
