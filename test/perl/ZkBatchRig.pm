@@ -17,7 +17,7 @@ use Test::More;
 use ZkTarget qw(start_plain_server create_database install_target);
 use ZkTest;
 
-our @EXPORT_OK = qw(start_rig stop_rig add_database session_in caller_session run literal call_of batch tables ids digest await
+our @EXPORT_OK = qw(start_rig stop_rig add_database session_in caller_session run literal call_of batch tables ids both digest await
   moves refuses hold_at await_hold remote_transactions set_standby);
 
 my ($home, $far, $caller, %admin);
@@ -142,6 +142,9 @@ sub tables
 }
 
 sub ids { my ($place, $table) = @_; return run($place, 'SELECT string_agg(id::text, \' \' ORDER BY id) FROM ' . ($table // 'item')); }
+
+# The ids in the source and in the destination.
+sub both { return ids('live') . ' / ' . ids('archive'); }
 
 # digest($place, %options): the number and a hash of the rows. It takes "table", "where" and "columns".
 sub digest

@@ -6,14 +6,13 @@ use strict;
 use warnings;
 
 use Test::More;
-use ZkBatchRig qw(start_rig stop_rig session_in run batch tables ids digest await hold_at await_hold set_standby);
+use ZkBatchRig qw(start_rig stop_rig session_in run batch tables ids both digest await hold_at await_hold set_standby);
 use ZkTest;
 
 my ($home, $far) = start_rig("wal_writer_delay = 10s\nwal_level = replica\nmax_wal_senders = 1");
 
 my $plain = 'CREATE TABLE item (id int PRIMARY KEY, v text)';
 my $filled = "$plain; INSERT INTO item SELECT n, 'old' FROM generate_series(1, 6) n";
-sub both { return ids('live') . ' / ' . ids('archive'); }
 
 # The keys are listed once.
 tables(live => "$plain; INSERT INTO item SELECT n, n / 3 FROM generate_series(0, 8) n");
