@@ -196,8 +196,7 @@ put_rows(Chunk *chunk, bool begins)
 
 	if (begins)
 		zkl_side_begin(destination);
-	else
-		zkl_side_select(destination, ZKL_SETTINGS_OWN);
+	zkl_side_select(destination, ZKL_SETTINGS_OWN);
 	zkl_chunk_add(destination, chunk->rows, ZKL_READ_VALUES, list_length(batch->source.table.columns));
 
 	/* After an error, a server logs all statements of that round trip. */

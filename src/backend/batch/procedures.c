@@ -234,6 +234,10 @@ read_arguments(FunctionCallInfo fcinfo, const Options *options, ZklBatchRequest 
 	check_condition(request->condition);
 	error_context_stack = context.previous;
 	request->date_order = date_order_of(request->condition);
+
+	/* An interval in the default style means the same under every style. */
+	if (IntervalStyle != INTSTYLE_POSTGRES)
+		request->interval_style = pstrdup(GetConfigOption("IntervalStyle", false, false));
 }
 
 /* Returns the lock of the job that this backend runs, or NULL. The inner one of nested jobs has the higher token. */

@@ -50,10 +50,10 @@ static const char *const prepare_transaction =
 SET_LOCAL("zk_batch.zone", CURRENT("TimeZone")) ", "
 SET_LOCAL("zk_batch.path", CURRENT("search_path")) ", "
 SET_LOCAL("zk_batch.seqscan", CURRENT("enable_seqscan")) ", "
-SET_LOCAL("DateStyle", "'ISO'") ", "
-SET_LOCAL("IntervalStyle", "'postgres'") ", "
-SET_LOCAL("extra_float_digits", "'3'") ", "
-SET_LOCAL("bytea_output", "'hex'") ", "
+SET_LOCAL("zk_batch.dates", CURRENT("DateStyle")) ", "
+SET_LOCAL("zk_batch.intervals", CURRENT("IntervalStyle")) ", "
+SET_LOCAL("zk_batch.digits", CURRENT("extra_float_digits")) ", "
+SET_LOCAL("zk_batch.bytes", CURRENT("bytea_output")) ", "
 SET_LOCAL("array_nulls", "'on'") ", "
 SET_LOCAL("xmloption", "'content'") ", "
 SET_LOCAL("row_security", "'off'") ", "
@@ -64,21 +64,32 @@ SET_LOCAL("idle_in_transaction_session_timeout", "'" CppAsString2(ZKL_STEP_SECON
 SET_LOCAL("synchronous_commit", "coalesce(nullif(" CURRENT("synchronous_commit") ", 'off'), 'local')")
 "])";
 
-/* Returns to the settings that prepare_transaction has saved. */
-static const char *const select_own =
-"SELECT pg_catalog.cardinality(ARRAY["
-SET_LOCAL("TimeZone", CURRENT("zk_batch.zone")) ", "
-SET_LOCAL("search_path", CURRENT("zk_batch.path")) ", "
-SET_LOCAL("enable_seqscan", CURRENT("zk_batch.seqscan"))
-"])";
+/* These return to what prepare_transaction has saved. */
+#define OWN_ENVIRONMENT \
+	SET_LOCAL("TimeZone", CURRENT("zk_batch.zone")) ", " \
+	SET_LOCAL("search_path", CURRENT("zk_batch.path")) ", " \
+	SET_LOCAL("enable_seqscan", CURRENT("zk_batch.seqscan"))
+
+#define OWN_STYLES \
+	SET_LOCAL("DateStyle", CURRENT("zk_batch.dates")) ", " \
+	SET_LOCAL("IntervalStyle", CURRENT("zk_batch.intervals")) ", " \
+	SET_LOCAL("extra_float_digits", CURRENT("zk_batch.digits")) ", " \
+	SET_LOCAL("bytea_output", CURRENT("zk_batch.bytes"))
 
 /* Without sequential scans, the planner finds each row through its key, whatever the statistics say. */
-static const char *const select_neutral =
-"SELECT pg_catalog.cardinality(ARRAY["
-SET_LOCAL("TimeZone", "'UTC'") ", "
-SET_LOCAL("search_path", "'pg_catalog, pg_temp'") ", "
-SET_LOCAL("enable_seqscan", "'off'")
-"])";
+#define NEUTRAL_ENVIRONMENT \
+	SET_LOCAL("TimeZone", "'UTC'") ", " \
+	SET_LOCAL("search_path", "'pg_catalog, pg_temp'") ", " \
+	SET_LOCAL("enable_seqscan", "'off'")
+
+/* These styles lose nothing, and their text has the same meaning under all other styles. */
+#define NEUTRAL_STYLES \
+	SET_LOCAL("DateStyle", "'ISO'") ", " \
+	SET_LOCAL("IntervalStyle", "'postgres'") ", " \
+	SET_LOCAL("extra_float_digits", "'3'") ", " \
+	SET_LOCAL("bytea_output", "'hex'")
+
+#define SELECT_SETTINGS(list)	"SELECT pg_catalog.cardinality(ARRAY[" list "])"
 
 void
 zkl_side_run(const ZklSide *side)
@@ -118,13 +129,22 @@ zkl_side_set_encoding(const ZklSide *side, int encoding)
 		(void) zkl_side_query(side, 0, psprintf("SET client_encoding = '%s'", pg_encoding_to_char(encoding)));
 }
 
+/* Adds a statement that changes a setting for the rest of the transaction. */
+static void
+add_setting(const ZklSide *side, const char *name, const char *value)
+{
+	(void) zkl_link_add(side->link, 1, psprintf("SELECT " SET_LOCAL("%s", "%s"), name, quote_literal_cstr(value)));
+}
+
 void
 zkl_side_begin(const ZklSide *side)
 {
 	zkl_link_begin(side->link);
-	(void) zkl_link_add(side->link, 1, prepare_transaction);
 	if (side->date_order != NULL)
-		(void) zkl_link_add(side->link, 1, psprintf("SELECT " SET_LOCAL("DateStyle", "'%s'"), side->date_order));
+		add_setting(side, "DateStyle", side->date_order);
+	if (side->interval_style != NULL)
+		add_setting(side, "IntervalStyle", side->interval_style);
+	(void) zkl_link_add(side->link, 1, prepare_transaction);
 
 	/* A deferred constraint must refuse before the destination commits. */
 	(void) zkl_link_add(side->link, 0, "SET CONSTRAINTS ALL IMMEDIATE");
@@ -146,15 +166,19 @@ zkl_side_rollback(const ZklSide *side)
 	zkl_side_at_fault = NULL;
 }
 
+/* The destination keeps the neutral styles, because overwriting compares the texts of rows. */
 void
 zkl_side_select(const ZklSide *side, ZklSettings settings)
 {
-	static const char *const statements[] = {
-		[ZKL_SETTINGS_OWN] = select_own,
-		[ZKL_SETTINGS_NEUTRAL] = select_neutral
-	};
+	const char *sql;
 
-	(void) zkl_link_add(side->link, 1, statements[settings]);
+	if (settings == ZKL_SETTINGS_NEUTRAL)
+		sql = SELECT_SETTINGS(NEUTRAL_ENVIRONMENT ", " NEUTRAL_STYLES);
+	else if (zkl_side_uses(side, ZKL_USE_INSERT))
+		sql = SELECT_SETTINGS(OWN_ENVIRONMENT ", " NEUTRAL_STYLES);
+	else
+		sql = SELECT_SETTINGS(OWN_ENVIRONMENT ", " OWN_STYLES);
+	(void) zkl_link_add(side->link, 1, sql);
 }
 
 /*

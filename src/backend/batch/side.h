@@ -3,9 +3,9 @@
  * side.h
  *	  The source or the destination of a batch, and its transactions.
  *
- * A transaction has one of two sets of settings. The user's condition and the table's triggers run with
- * the database's own time zone and search path. Values are printed, and catalogs are read, with neutral
- * ones, so that the same value has the same text on both sides.
+ * A transaction switches between two sets of settings. The user's condition and the table's triggers run with
+ * the database's own time zone and search path. In the source, they also have its own output styles. Values
+ * are printed, and catalogs are read, with neutral settings, so that a value has the same text on both sides.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -37,6 +37,7 @@ typedef struct ZklSide
 	int			uses;
 	ZklLink    *link;			/* two tables of one database share it */
 	const char *date_order;		/* replaces that of DateStyle, unless NULL */
+	const char *interval_style; /* replaces IntervalStyle, unless NULL */
 	const char *oid;			/* of the table */
 	const char *fence;			/* schema of zk_fence_check in another
 								 * database */

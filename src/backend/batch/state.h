@@ -30,6 +30,7 @@ typedef struct ZklBatchRequest
 	const char *condition;
 	const char *date_order;		/* in which the caller prints dates; NULL for
 								 * ISO */
+	const char *interval_style; /* the caller's; NULL for the default */
 	int			chunk_rows;
 	int64		chunk_delay;	/* in microseconds */
 	const char *resource;		/* NULL in a dry run */
