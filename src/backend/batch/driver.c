@@ -16,7 +16,6 @@
 
 #include "miscadmin.h"
 #include "utils/memutils.h"
-#include "utils/portal.h"
 
 #include "backend/batch/chunk.h"
 #include "backend/batch/driver.h"
@@ -33,6 +32,34 @@
 
 /* How often one chunk is tried if the definition of a table keeps changing. */
 #define MAX_TRIES			5
+
+/* Reads the cursor of the keys into the list. Each page but the last holds a whole number of chunks. */
+static void
+store_keys(ZklBatch *batch)
+{
+	const ZklSide *source = &batch->source;
+	int			page_size = MAX_KEYS - MAX_KEYS % Min(batch->request->chunk_rows, MAX_KEYS);
+	char	   *fetch = psprintf("FETCH %d FROM " ZKL_BATCH_CURSOR, page_size);
+	MemoryContext for_page = AllocSetContextCreate(batch->context, "zklock batch page", ALLOCSET_DEFAULT_SIZES);
+	int			count;
+
+	zkl_key_list_init(&batch->keys, source->table.nkeys);
+	MemoryContextSwitchTo(for_page);
+	do
+	{
+		ZklRows    *keys = zkl_side_query(source, source->table.nkeys, fetch);
+
+		count = keys->nrows;
+		if (count > 0)
+			zkl_key_list_append(&batch->keys, keys);
+		MemoryContextReset(for_page);
+
+		/* Only the first FETCH searches the table. */
+		zkl_step_begin();
+	} while (count == page_size);
+	MemoryContextSwitchTo(batch->context);
+	MemoryContextDelete(for_page);
+}
 
 /* Checks all rows before any is changed. Then lists their keys, or counts them for a dry run. */
 static void
@@ -51,24 +78,8 @@ list_rows(ZklBatch *batch)
 		return;
 	}
 	(void) zkl_side_query(source, 0, sql->list);
-	batch->has_cursor = true;
+	store_keys(batch);
 	zkl_side_commit(source);
-}
-
-/* Returns the keys for a whole number of chunks, or the last ones. */
-static ZklRows
-fetch_keys(const ZklBatch *batch)
-{
-	const ZklSide *source = &batch->source;
-	int			count = MAX_KEYS - MAX_KEYS % Min(batch->request->chunk_rows, MAX_KEYS);
-	ZklRows    *keys;
-
-	zkl_step_begin();
-	zkl_side_begin(source);
-	zkl_side_select(source, ZKL_SETTINGS_NEUTRAL);
-	keys = zkl_side_query(source, source->table.nkeys, psprintf("FETCH %d FROM " ZKL_BATCH_CURSOR, count));
-	zkl_side_commit(source);
-	return *keys;
 }
 
 /* Sleeps between two chunks. */
@@ -131,7 +142,7 @@ run_chunks(ZklBatch *batch)
 		{
 			MemoryContextReset(for_keys);
 			MemoryContextSwitchTo(for_keys);
-			keys = fetch_keys(batch);
+			keys = zkl_key_list_next(&batch->keys);
 		}
 		MemoryContextSwitchTo(for_chunk);
 		if (keys.nrows == 0)
@@ -173,16 +184,10 @@ static bool
 clean_up(ZklBatch *batch)
 {
 	bool		expired = zkl_step_timer_stop();
-	Portal		cursor = NULL;
 
 	zkl_link_close(&batch->source_link);
 	zkl_link_close(&batch->destination_link);
-
-	/* The abort drops a cursor that was never committed. */
-	if (batch->has_cursor && !zkl_side_is_remote(&batch->source))
-		cursor = GetPortalByName(ZKL_BATCH_CURSOR);
-	if (cursor != NULL && cursor->createSubid == InvalidSubTransactionId)
-		PortalDrop(cursor, false);
+	zkl_key_list_free(&batch->keys);
 	return expired;
 }
 

@@ -14,7 +14,7 @@
 
 /*
  * Runs the batch, and reports its result in a NOTICE. Needs a nonatomic SPI connection, and a transaction
- * that has no snapshot yet. Leaves no connection or cursor open, also after an error.
+ * that has no snapshot yet. Leaves no connection or file open, also after an error.
  */
 extern void zkl_batch_run(const ZklBatchRequest *request);
 

@@ -135,8 +135,6 @@ hint_for_source(int sqlerrcode)
 						   "and of those whose foreign keys cascade from the source table.");
 		case ERRCODE_FOREIGN_KEY_VIOLATION:
 			return pstrdup("Move or purge the rows that refer to them first.");
-		case ERRCODE_INVALID_CURSOR_NAME:
-			return pstrdup("Connect to the source directly, or through a pooler in session mode.");
 		default:
 			return NULL;
 	}

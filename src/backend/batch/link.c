@@ -200,14 +200,15 @@ zkl_link_add(ZklLink *link, int ncolumns, const char *sql)
 	return &statement->rows;
 }
 
-/* Makes room for that many rows. */
-static void
-allocate_rows(ZklRows *rows, int64 nrows)
+void
+zkl_allocate_rows(ZklRows *rows, int64 nrows)
 {
+	char	  **values = palloc0(nrows * rows->ncolumns * sizeof(char *));
+
 	rows->nrows = (int) nrows;
 	rows->values = palloc(nrows * sizeof(char **));
 	for (int row = 0; row < rows->nrows; row++)
-		rows->values[row] = palloc0(rows->ncolumns * sizeof(char *));
+		rows->values[row] = values + row * rows->ncolumns;
 }
 
 /* Runs a statement in this database. */
@@ -223,7 +224,7 @@ run_here(Statement *statement)
 		elog(ERROR, "could not execute a statement of a batch: %s", SPI_result_code_string(result));
 	if (SPI_tuptable == NULL)
 		return;
-	allocate_rows(rows, (int64) SPI_tuptable->numvals);
+	zkl_allocate_rows(rows, (int64) SPI_tuptable->numvals);
 	for (int row = 0; row < rows->nrows; row++)
 	{
 		HeapTuple	tuple = SPI_tuptable->vals[row];
@@ -293,7 +294,7 @@ receive(const ZklLink *link, ZklRows *rows)
 	(void) call_dblink(GET_RESULT, link, NULL, &set);
 	if (set.setResult == NULL)
 		return;
-	allocate_rows(rows, tuplestore_tuple_count(set.setResult));
+	zkl_allocate_rows(rows, tuplestore_tuple_count(set.setResult));
 	slot = MakeSingleTupleTableSlot(set.setDesc, &TTSOpsMinimalTuple);
 	for (int row = 0; tuplestore_gettupleslot(set.setResult, true, false, slot); row++)
 	{

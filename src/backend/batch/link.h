@@ -43,6 +43,9 @@ zkl_only_number(const ZklRows *rows)
 	return pg_strtoint64(zkl_only_value(rows));
 }
 
+/* Makes room for that many rows, whose values are null. */
+extern void zkl_allocate_rows(ZklRows *rows, int64 nrows);
+
 typedef struct ZklLink
 {
 	const char *server;			/* foreign server; NULL for this database */

@@ -122,6 +122,7 @@ zkl_batch_connect(ZklBatch *batch)
 			destination->label = psprintf("%s (reached with the source's connection)", destination->label);
 		zkl_link_close(destination->link);
 		destination->link = source->link;
+		destination->checks_client = source->checks_client;
 	}
 }
 

@@ -26,19 +26,20 @@
 const ZklSide *zkl_side_at_fault = NULL;
 
 /*
- * Prepares a new connection. The other server must notice during a statement that the batch has gone. It
- * must not end a connection that waits for the other side. PostgreSQL 13 has neither setting, and Windows
- * refuses the first.
+ * Prepares a new connection. The other server must not end it while it waits for the other side. Behind a
+ * pooler, these settings reach other clients, so they change only where that is needed.
  */
 static const char *const prepare_connection =
-"SELECT pg_catalog.set_config(name, value, false) "
-"FROM (VALUES "
-"  ('client_connection_check_interval', "
-"    CASE WHEN pg_catalog.version() OPERATOR(pg_catalog.~) 'linux' THEN '250ms' ELSE '0' END), "
-"  ('idle_session_timeout', '0'), "
-"  ('application_name', coalesce(nullif(" CURRENT("application_name") ", ''), 'zklock batch')) "
-") s (name, value) "
-"WHERE pg_catalog.current_setting(name, true) IS NOT NULL";
+"SELECT "
+"  CASE WHEN pg_catalog.current_setting('idle_session_timeout', true) OPERATOR(pg_catalog.<>) '0' "
+"    THEN pg_catalog.set_config('idle_session_timeout', '0', false) END, "
+"  CASE WHEN " CURRENT("application_name") " OPERATOR(pg_catalog.=) '' "
+"    THEN pg_catalog.set_config('application_name', 'zklock batch', false) END";
+
+/* Does client_connection_check_interval work? PostgreSQL 13 lacks it, and some systems refuse it. */
+static const char *const can_check_client =
+"SELECT pg_catalog.version() OPERATOR(pg_catalog.~) 'linux' "
+"  AND pg_catalog.current_setting('client_connection_check_interval', true) IS NOT NULL";
 
 /*
  * Saves the database's own settings, and makes those that last for the whole transaction. With row_security
@@ -91,6 +92,8 @@ SET_LOCAL("synchronous_commit", "coalesce(nullif(" CURRENT("synchronous_commit")
 
 #define SELECT_SETTINGS(list)	"SELECT pg_catalog.cardinality(ARRAY[" list "])"
 
+const char *const zkl_neutral_settings = NEUTRAL_ENVIRONMENT ", " NEUTRAL_STYLES;
+
 void
 zkl_side_run(const ZklSide *side)
 {
@@ -109,16 +112,19 @@ zkl_side_query(const ZklSide *side, int ncolumns, const char *sql)
 }
 
 int
-zkl_side_open(const ZklSide *side, const char *connection)
+zkl_side_open(ZklSide *side, const char *connection)
 {
+	ZklRows    *checks_client;
 	ZklRows    *encoding;
 
 	if (!zkl_side_is_remote(side))
 		return GetDatabaseEncoding();
 	zkl_side_at_fault = side;
 	zkl_link_open(side->link, connection);
-	(void) zkl_link_add(side->link, 1, prepare_connection);
+	(void) zkl_link_add(side->link, 2, prepare_connection);
+	checks_client = zkl_link_add(side->link, 1, can_check_client);
 	encoding = zkl_side_query(side, 1, "SHOW server_encoding");
+	side->checks_client = zkl_is_true(zkl_only_value(checks_client));
 	return pg_char_to_encoding(zkl_only_value(encoding));
 }
 
@@ -140,6 +146,8 @@ void
 zkl_side_begin(const ZklSide *side)
 {
 	zkl_link_begin(side->link);
+	if (side->checks_client)
+		add_setting(side, "client_connection_check_interval", "250ms");
 	if (side->date_order != NULL)
 		add_setting(side, "DateStyle", side->date_order);
 	if (side->interval_style != NULL)

@@ -38,6 +38,8 @@ typedef struct ZklSide
 	ZklLink    *link;			/* two tables of one database share it */
 	const char *date_order;		/* replaces that of DateStyle, unless NULL */
 	const char *interval_style; /* replaces IntervalStyle, unless NULL */
+	bool		checks_client;	/* the other server can check during a
+								 * statement that the batch is still there */
 	const char *oid;			/* of the table */
 	const char *fence;			/* schema of zk_fence_check in another
 								 * database */
@@ -47,6 +49,9 @@ typedef struct ZklSide
 
 /* The side for which the batch is waiting, or NULL. An error names that side. */
 extern const ZklSide *zkl_side_at_fault;
+
+/* A list of expressions that select the neutral settings. */
+extern const char *const zkl_neutral_settings;
 
 /* Does the batch make one of these uses of the side's table? */
 static inline bool
@@ -69,7 +74,7 @@ extern void zkl_side_run(const ZklSide *side);
 extern ZklRows *zkl_side_query(const ZklSide *side, int ncolumns, const char *sql);
 
 /* Connects. Returns the encoding of the side's database. */
-extern int	zkl_side_open(const ZklSide *side, const char *connection);
+extern int	zkl_side_open(ZklSide *side, const char *connection);
 
 /* Sets the encoding of the statements and results of another database. */
 extern void zkl_side_set_encoding(const ZklSide *side, int encoding);

@@ -172,6 +172,19 @@ build_read(const Builder *builder)
 					NULL);
 }
 
+/*
+ * Declares the cursor of the keys. The condition needs the database's own settings, and the keys must be
+ * printed with neutral ones. The subquery therefore finds all keys before it changes the settings, and
+ * PostgreSQL evaluates it before the first row.
+ */
+static const char *const list_keys =
+"DECLARE " ZKL_BATCH_CURSOR " NO SCROLL CURSOR FOR "
+"WITH \"zk keys\" AS MATERIALIZED (SELECT {key} {all} ORDER BY {order}) "
+"SELECT * "
+"FROM \"zk keys\" "
+"WHERE (SELECT pg_catalog.concat(pg_catalog.count(*), {neutral}) FROM \"zk keys\") "
+"  OPERATOR(pg_catalog.<>) ''::pg_catalog.text";
+
 /* Returns the statement "list". */
 static char *
 build_list(const Builder *builder)
@@ -189,7 +202,8 @@ build_list(const Builder *builder)
 		zkl_append_item(key, ", ", zkl_column_at(table, i)->name);
 		zkl_append_item(order, ", ", psprintf("%d%s", i + 1, direction));
 	}
-	return zkl_fill("DECLARE " ZKL_BATCH_CURSOR " NO SCROLL CURSOR WITH HOLD FOR SELECT {key} {all} ORDER BY {order}",
+	return zkl_fill(list_keys,
+					"neutral", zkl_neutral_settings,
 					"key", key->data,
 					"all", builder->all,
 					"order", order->data,

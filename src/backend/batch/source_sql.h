@@ -15,7 +15,7 @@
 
 #include "backend/batch/side.h"
 
-#define ZKL_BATCH_CURSOR	"zk_batch_keys"
+#define ZKL_BATCH_CURSOR	"zk_batch_list"
 
 /* The columns of the statement "read". */
 enum
@@ -44,7 +44,8 @@ typedef struct ZklSourceSql
 	/* For all rows that meet the condition: */
 	const char *check;			/* own; returns a verdict. Can be NULL */
 	const char *count;			/* own */
-	const char *list;			/* own; declares the cursor of their keys */
+	const char *list;			/* own; declares the cursor of their keys. Its
+								 * first FETCH selects the neutral settings */
 
 	/* For a chunk of keys: */
 	const char *read;			/* neutral; locks the rows, and returns them */

@@ -13,6 +13,7 @@
 #include "mb/pg_wchar.h"
 
 #include "backend/batch/destination_sql.h"
+#include "backend/batch/key_list.h"
 #include "backend/batch/source_sql.h"
 
 /* The checked arguments of a call. Texts are in the encoding of this database. */
@@ -59,7 +60,7 @@ typedef struct ZklBatch
 	int			encoding;		/* of all statements and results */
 	ZklSourceSql source_sql;
 	ZklDestinationSql destination_sql;
-	bool		has_cursor;
+	ZklKeyList	keys;
 
 	ZklBatchCounts counts;
 	const char *difference;		/* describes the first copy that differs */

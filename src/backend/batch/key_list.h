@@ -1,0 +1,40 @@
+/*-------------------------------------------------------------------------
+ *
+ * key_list.h
+ *	  Keep the keys of a batch in the job's backend.
+ *
+ * The list consists of pages, and lasts across transactions. It moves to a temporary file when it exceeds
+ * work_mem. A cursor WITH HOLD in the source would not do, because a pooler can give the next transaction
+ * another connection, and that cursor to another client.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_BATCH_KEY_LIST_H
+#define ZKL_BATCH_KEY_LIST_H
+
+#include "utils/tuplestore.h"
+
+#include "backend/batch/link.h"
+
+typedef struct ZklKeyList
+{
+	int			ncolumns;
+	TupleDesc	description;	/* of a page */
+	Tuplestorestate *pages;
+} ZklKeyList;
+
+/* Makes an empty list in the current memory context. The caller must free it, also after an error. */
+extern void zkl_key_list_init(ZklKeyList *list, int ncolumns);
+
+/* Appends a page. No value may be null. */
+extern void zkl_key_list_append(ZklKeyList *list, const ZklRows *keys);
+
+/* Returns the next page in the current memory context. After the last page, the result has no rows. */
+extern ZklRows zkl_key_list_next(ZklKeyList *list);
+
+/* Removes the temporary file. Does nothing for a list that is all zeros. */
+extern void zkl_key_list_free(ZklKeyList *list);
+
+#endif							/* ZKL_BATCH_KEY_LIST_H */
