@@ -22,9 +22,16 @@
 	"LATERAL (SELECT ARRAY(SELECT c.oid UNION SELECT relid FROM pg_partition_tree(c.oid)) OFFSET 0) t (tree), " \
 	"LATERAL (SELECT tree || ARRAY(SELECT relid::oid FROM pg_partition_ancestors(c.oid)) OFFSET 0) f (family) "
 
-/* Does the tree have a trigger for DELETE? The flag 8 is TRIGGER_TYPE_DELETE. */
+/*
+ * Is this row of pg_trigger a user's trigger? tgisinternal does not tell, because PostgreSQL 13 and 14 also
+ * set it for a partition's copy of a trigger.
+ */
+#define ZKL_IS_USER_TRIGGER \
+	"NOT EXISTS (SELECT FROM pg_constraint o WHERE o.oid = tgconstraint AND o.contype <> 't')"
+
+/* Does the tree have such a trigger for DELETE? The flag 8 is TRIGGER_TYPE_DELETE. */
 #define ZKL_HAS_DELETE_TRIGGERS \
-	"EXISTS (SELECT FROM pg_trigger WHERE tgrelid = ANY (tree) AND NOT tgisinternal AND tgtype & 8 <> 0)"
+	"EXISTS (SELECT FROM pg_trigger WHERE tgrelid = ANY (tree) AND tgtype & 8 <> 0 AND " ZKL_IS_USER_TRIGGER ")"
 
 /* The name of a column. quote_ident() depends on the server's keywords, and the two sides compare names. */
 #define ZKL_COLUMN_NAME		"'\"' || replace(attname::text, '\"', '\"\"') || '\"'"

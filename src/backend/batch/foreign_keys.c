@@ -22,13 +22,17 @@ enum
 
 /*
  * Returns each foreign key to the table with the action CASCADE, SET NULL or SET DEFAULT, and the condition
- * that joins the deleted rows "g" with the referring rows "r". A foreign key to a partitioned table has a
- * further constraint for each partition. Those are left out.
+ * that joins the deleted rows "g" with the referring rows "r". Like PostgreSQL's own query, the condition casts
+ * both columns to the types of the constraint's operator. The name alone can select another operator.
+ *
+ * A foreign key to a partitioned table has a further constraint for each partition. Those are left out.
  */
 static const char *const read_referrers =
 "SELECT conrelid::regclass, "
-"  (SELECT string_agg(format('g.%I OPERATOR(%s.%s) r.%I%s', "
-"      a.attname, oprnamespace::regnamespace, oprname, b.attname, "
+"  (SELECT string_agg(format('g.%I%s OPERATOR(%s.%s) r.%I%s%s', "
+"      a.attname, (SELECT '::' || format_type(oid, -1) FROM pg_type WHERE oid = oprleft AND typtype <> 'p'), "
+"      oprnamespace::regnamespace, oprname, "
+"      b.attname, (SELECT '::' || format_type(oid, -1) FROM pg_type WHERE oid = oprright AND typtype <> 'p'), "
 "      ' COLLATE ' || nullif(a.attcollation, 0)::regcollation), ' AND ') "
 "    FROM unnest(confkey, conkey, conpfeqop) k (referenced, referring, equals) "
 "    JOIN pg_operator o ON o.oid = equals "

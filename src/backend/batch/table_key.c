@@ -27,14 +27,16 @@ enum
 /*
  * Chooses a unique index for which {test} is true, if possible one for which {preference} is true too. Both
  * can use "names" and "not_null". Returns a row for each column of that index, with the index's own operator
- * and collation, because the values are unique only under those. Strategy 3 of a B-tree is equality.
+ * and collation, because the values are unique only under those. Strategy 3 of a B-tree is equality. From
+ * PostgreSQL 18 on, a column can be NOT NULL without a check of its existing rows.
  */
 static const char *const read_key =
 "WITH chosen AS ("
 "  SELECT i.* "
 "  FROM pg_index i, "
 "    LATERAL (SELECT array_agg(" ZKL_COLUMN_NAME ") AS names, "
-"        bool_and(attnotnull) AS not_null "
+"        bool_and(attnotnull AND NOT EXISTS (SELECT FROM pg_constraint "
+"          WHERE conrelid = attrelid AND contype = 'n' AND attnum = ANY (conkey) AND NOT convalidated)) AS not_null "
 "      FROM pg_attribute "
 "      WHERE attrelid = indrelid AND attnum = ANY ((indkey::smallint[])[0:indnkeyatts - 1])) k "
 "  WHERE indrelid = {oid}::oid "
@@ -127,7 +129,7 @@ zkl_choose_source_key(ZklSide *side)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("%s has no key", side->label),
 				 errdetail("Without a key, an attempt cannot recognize the copies that an interrupted one has left."),
-				 errhint("Add a primary key, or a unique index on columns that are NOT NULL.")));
+				 errhint("Add a primary key, or a unique index on columns that are NOT NULL. Validate a constraint that is NOT VALID.")));
 	if (purges)
 		table->columns = list_truncate(table->columns, table->nkeys);
 }
