@@ -10,14 +10,7 @@
 #ifndef ZKL_BATCH_CHUNK_H
 #define ZKL_BATCH_CHUNK_H
 
-#include "backend/batch/state.h"
-
-typedef enum ZklChunkOutcome
-{
-	ZKL_CHUNK_DONE,				/* committed */
-	ZKL_CHUNK_DIFFERS,			/* rolled back, because a copy differs */
-	ZKL_CHUNK_ALTERED			/* rolled back, because a table was altered */
-} ZklChunkOutcome;
+#include "backend/batch/chunk_state.h"
 
 /*
  * Processes the rows with these keys, and adds them to the counts unless a table was altered. Reduces

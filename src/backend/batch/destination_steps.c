@@ -1,0 +1,75 @@
+/*-------------------------------------------------------------------------
+ *
+ * destination_steps.c
+ *	  The steps of a chunk in the destination.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "backend/batch/chunk_sql.h"
+#include "backend/batch/destination_steps.h"
+#include "backend/batch/table.h"
+
+/* Describes a row of the statement "compare" for the error at the end of the call. */
+static void
+note_difference(const ZklChunk *chunk, char **difference)
+{
+	ZklBatch   *batch = chunk->batch;
+	const ZklTable *table = &batch->source.table;
+	int			position = zkl_read_position(difference[ZKL_COMPARE_POSITION], chunk->rows->nrows, NULL);
+	char	  **values = chunk->rows->values[position - 1] + ZKL_READ_VALUES;
+	MemoryContext caller = MemoryContextSwitchTo(batch->context);
+	char	   *key = zkl_describe_key(table, values);
+
+	if (difference[ZKL_COMPARE_COLUMN] == NULL)
+		batch->difference = psprintf("does not keep the row with %s", key);
+	else
+	{
+		const ZklColumn *column = zkl_column_at(table, pg_strtoint32(difference[ZKL_COMPARE_COLUMN]));
+
+		batch->difference = psprintf("has another value in the column %s for the row with %s", column->name, key);
+	}
+	MemoryContextSwitchTo(caller);
+}
+
+ZklChunkOutcome
+zkl_destination_put(ZklChunk *chunk, bool begins)
+{
+	const ZklBatch *batch = chunk->batch;
+	const ZklSide *destination = &batch->destination;
+	bool	   *differs = palloc0(chunk->rows->nrows + 1);
+	ZklRows    *written;
+	ZklRows    *different;
+	ZklRows    *version;
+
+	if (begins)
+		zkl_side_begin(destination);
+	zkl_side_select(destination, ZKL_SETTINGS_OWN);
+	zkl_chunk_add(destination, chunk->rows, ZKL_READ_VALUES, list_length(batch->source.table.columns));
+
+	/* After an error, a server logs all statements of that round trip. */
+	if (zkl_side_is_remote(destination))
+		zkl_side_run(destination);
+	if (begins)
+		zkl_present_token(batch, destination);
+	written = zkl_link_add(destination->link, 1, batch->destination_sql.insert);
+	zkl_side_select(destination, ZKL_SETTINGS_NEUTRAL);
+	different = zkl_link_add(destination->link, ZKL_COMPARE_COLUMNS, batch->destination_sql.compare);
+	version = zkl_table_add_version(destination);
+	zkl_side_run(destination);
+
+	if (!zkl_table_has_version(destination, version))
+		return ZKL_CHUNK_ALTERED;
+	chunk->written = (int) zkl_only_number(written);
+	if (different->nrows == 0)
+		return ZKL_CHUNK_DONE;
+	if (batch->difference == NULL)
+		note_difference(chunk, different->values[0]);
+	for (int row = 0; row < different->nrows; row++)
+		differs[zkl_read_position(different->values[row][ZKL_COMPARE_POSITION], chunk->rows->nrows, NULL)] = true;
+	zkl_keep_rows(chunk->rows, differs, false);
+	return ZKL_CHUNK_DIFFERS;
+}

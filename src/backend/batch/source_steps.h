@@ -1,0 +1,24 @@
+/*-------------------------------------------------------------------------
+ *
+ * source_steps.h
+ *	  The steps of a chunk in the source.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_BATCH_SOURCE_STEPS_H
+#define ZKL_BATCH_SOURCE_STEPS_H
+
+#include "backend/batch/chunk_state.h"
+
+/* Begins the transaction, and reads the rows. Drops the keys that do not fit into the chunk. */
+extern void zkl_source_read(ZklChunk *chunk);
+
+/* Keeps the rows that meet the condition, and deletes them unless this is a copy. */
+extern ZklChunkOutcome zkl_source_take(ZklChunk *chunk);
+
+/* Counts the keys whose rows were not taken. The read has found that many rows, and skipped the locked ones. */
+extern void zkl_source_count_others(ZklChunk *chunk, int found);
+
+#endif							/* ZKL_BATCH_SOURCE_STEPS_H */
