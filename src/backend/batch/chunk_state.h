@@ -10,6 +10,7 @@
 #ifndef ZKL_BATCH_CHUNK_STATE_H
 #define ZKL_BATCH_CHUNK_STATE_H
 
+#include "backend/batch/effects.h"
 #include "backend/batch/state.h"
 
 typedef enum ZklChunkOutcome
@@ -25,6 +26,7 @@ typedef struct ZklChunk
 	ZklRows    *keys;
 	ZklRows    *rows;			/* of "read"; each step removes those that it
 								 * has no use for */
+	ZklEffects	effects;		/* of the deletion */
 	int			written;		/* by the last insertion */
 	ZklBatchCounts counts;
 } ZklChunk;

@@ -49,7 +49,16 @@ typedef struct ZklTable
 	bool		has_same_key;	/* a destination, as its source */
 	bool		refers_to_itself;
 	bool		has_delete_triggers;
+	bool		may_run_triggers;	/* its own, or those to which a deletion
+									 * cascades */
+	bool		has_counts;		/* track_counts is on */
 	List	   *referrers;		/* of ZklReferrer */
+
+	/* Arrays of OIDs. Each includes the partitions of its tables. */
+	const char *tree;			/* this table */
+	const char *cascaded;		/* those that refer to it with CASCADE */
+	const char *reset;			/* with SET NULL or SET DEFAULT */
+
 	const char *publications;	/* array of those that publish its deletions */
 } ZklTable;
 

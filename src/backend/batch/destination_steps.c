@@ -45,8 +45,14 @@ zkl_destination_put(ZklChunk *chunk, bool begins)
 	ZklRows    *different;
 	ZklRows    *version;
 
+	/*
+	 * In a shared transaction, the deletion has made all constraints
+	 * immediate.
+	 */
 	if (begins)
 		zkl_side_begin(destination);
+	else
+		(void) zkl_link_add(destination->link, 0, "SET CONSTRAINTS ALL DEFERRED");
 	zkl_side_select(destination, ZKL_SETTINGS_OWN);
 	zkl_chunk_add(destination, chunk->rows, ZKL_READ_VALUES, list_length(batch->source.table.columns));
 
@@ -56,6 +62,9 @@ zkl_destination_put(ZklChunk *chunk, bool begins)
 	if (begins)
 		zkl_present_token(batch, destination);
 	written = zkl_link_add(destination->link, 1, batch->destination_sql.insert);
+	zkl_add_constraint_check(destination);
+	if (destination->table.may_run_triggers)
+		(void) zkl_finish_triggers(destination);
 	zkl_side_select(destination, ZKL_SETTINGS_NEUTRAL);
 	different = zkl_link_add(destination->link, ZKL_COMPARE_COLUMNS, batch->destination_sql.compare);
 	version = zkl_table_add_version(destination);

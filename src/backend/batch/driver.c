@@ -70,7 +70,11 @@ list_rows(ZklBatch *batch)
 
 	zkl_side_begin(source);
 	if (sql->check != NULL)
-		zkl_refuse_hazard(source, sql, zkl_only_value(zkl_side_query(source, 1, sql->check)));
+	{
+		ZklRows    *verdict = zkl_side_query(source, 1, sql->check);
+
+		zkl_refuse_hazard(source, zkl_hazard_of(sql, zkl_only_value(verdict)));
+	}
 	if (batch->request->dry_run)
 	{
 		batch->counts.done = zkl_only_number(zkl_side_query(source, 1, sql->count));

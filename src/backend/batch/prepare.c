@@ -143,6 +143,8 @@ describe_side(const ZklBatch *batch, ZklSide *side, const char *table, ZklSide *
 	version = zkl_table_add_version(side);
 	zkl_table_describe(side, source);
 	side->version = zkl_only_value(version);
+	if (!side->table.has_counts)
+		side->must_predict = true;
 
 	if (zkl_side_is_remote(side) && zkl_side_uses(side, ZKL_USE_DELETE | ZKL_USE_INSERT))
 		side->fence = zkl_find_fence(side);

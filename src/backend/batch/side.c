@@ -153,9 +153,6 @@ zkl_side_begin(const ZklSide *side)
 	if (side->interval_style != NULL)
 		add_setting(side, "IntervalStyle", side->interval_style);
 	(void) zkl_link_add(side->link, 1, prepare_transaction);
-
-	/* A deferred constraint must refuse before the destination commits. */
-	(void) zkl_link_add(side->link, 0, "SET CONSTRAINTS ALL IMMEDIATE");
 }
 
 void

@@ -40,6 +40,8 @@ typedef struct ZklSide
 	const char *interval_style; /* replaces IntervalStyle, unless NULL */
 	bool		checks_client;	/* the other server can check during a
 								 * statement that the batch is still there */
+	bool		must_predict;	/* a move cannot observe what the foreign keys
+								 * do, and looks for referring rows instead */
 	const char *oid;			/* of the table */
 	const char *fence;			/* schema of zk_fence_check in another
 								 * database */

@@ -39,35 +39,67 @@ typedef struct Builder
 	const char *all;			/* FROM and WHERE for all matching rows */
 	const char *chunk;			/* the keys, as an item of FROM */
 	const char *match;			/* joins them with the matching rows */
-	StringInfo	cases;			/* a WHEN clause for each hazard */
+	StringInfo	check_cases;	/* a WHEN clause for each hazard of "check" */
+	StringInfo	take_cases;		/* the same for "take" */
+	bool		takes_whole_rows;	/* one of those needs WHOLE_ROW */
 	ZklSourceSql sql;
 } Builder;
 
-/* Adds a hazard that applies if "test" is true. */
-static void
-add_hazard(Builder *builder, const char *test, const char *problem, const char *hint)
+/* Returns a new hazard. */
+static ZklHazard *
+make_hazard(const char *problem, const char *hint)
 {
-	ZklHazard  *hazard = palloc(sizeof(ZklHazard));
+	ZklHazard  *hazard = palloc0(sizeof(ZklHazard));
 
-	appendStringInfo(builder->cases, " WHEN %s THEN %d", test, list_length(builder->sql.hazards));
 	hazard->problem = problem;
 	hazard->hint = hint;
+	return hazard;
+}
+
+ZklHazard *
+zkl_referrer_hazard(const char *referrer)
+{
+	return make_hazard(psprintf("has rows whose deletion would delete or change rows of %s", referrer),
+					   "Move the rows that refer to them first.");
+}
+
+/* Adds a hazard that applies if "test" is true, and returns its WHEN clause. */
+static char *
+add_hazard(Builder *builder, const char *test, ZklHazard *hazard)
+{
+	int			verdict = list_length(builder->sql.hazards);
+
 	builder->sql.hazards = lappend(builder->sql.hazards, hazard);
+	return psprintf(" WHEN %s THEN %d", test, verdict);
+}
+
+/* Adds a hazard that "check" tests for all rows. With "in_chunks", each chunk tests it again. */
+static void
+add_row_hazard(Builder *builder, const char *test, ZklHazard *hazard, bool in_chunks)
+{
+	char	   *clause = add_hazard(builder, test, hazard);
+
+	appendStringInfoString(builder->check_cases, clause);
+	if (!in_chunks)
+		return;
+	appendStringInfoString(builder->take_cases, clause);
+	builder->takes_whole_rows = true;
 }
 
 /*
  * Does a row that is not taken refer to one that is? The snapshot of a DELETE still shows the rows that it
- * deletes, and those to which it cascades.
+ * deletes, and those to which it cascades. With EXISTS, the planner would expect an early match, and could
+ * scan the referring table again for each row.
  */
 static const char *const has_referring_rows =
-"EXISTS (SELECT "
+"(SELECT pg_catalog.count(*) OPERATOR(pg_catalog.>) 0 "
 "  FROM " TAKEN " g "
 "  JOIN {referrer} r ON {join} "
 "  WHERE NOT EXISTS (SELECT FROM " TAKEN
 "    WHERE \"zk table\" OPERATOR(pg_catalog.=) r.tableoid "
 "    AND \"zk place\" OPERATOR(pg_catalog.=) r.ctid))";
 
-/* Refuses rows whose deletion would reach other rows through a foreign key. */
+/* Refuses rows whose deletion would reach other rows through a foreign key. A chunk usually observes that. */
 static void
 add_referrer_hazards(Builder *builder)
 {
@@ -76,11 +108,9 @@ add_referrer_hazards(Builder *builder)
 	foreach(cell, builder->source->table.referrers)
 	{
 		const ZklReferrer *referrer = lfirst(cell);
+		char	   *test = zkl_fill(has_referring_rows, "referrer", referrer->table, "join", referrer->join, NULL);
 
-		add_hazard(builder,
-				   zkl_fill(has_referring_rows, "referrer", referrer->table, "join", referrer->join, NULL),
-				   psprintf("has rows whose deletion would delete or change rows of %s", referrer->table),
-				   "Move the rows that refer to them first.");
+		add_row_hazard(builder, test, zkl_referrer_hazard(referrer->table), builder->source->must_predict);
 	}
 }
 
@@ -101,12 +131,15 @@ add_large_object_hazards(Builder *builder)
 	foreach(cell, builder->source->table.columns)
 	{
 		const ZklColumn *column = lfirst(cell);
+		const char *hint = "Store the data in a column of type bytea, or exclude those rows in the condition.";
+		char	   *problem;
+		char	   *test;
 
-		if (column->has_oids)
-			add_hazard(builder,
-					   zkl_fill(has_large_objects, "column", column->name, "type", column->type, NULL),
-					   psprintf("refers to large objects in the column %s, which a batch cannot copy", column->name),
-					   "Store the data in a column of type bytea, or exclude those rows in the condition.");
+		if (!column->has_oids)
+			continue;
+		problem = psprintf("refers to large objects in the column %s, which a batch cannot copy", column->name);
+		test = zkl_fill(has_large_objects, "column", column->name, "type", column->type, NULL);
+		add_row_hazard(builder, test, make_hazard(problem, hint), true);
 	}
 }
 
@@ -115,11 +148,11 @@ static void
 add_kept_rows_hazard(Builder *builder)
 {
 	const char *test = "(SELECT pg_catalog.count(*) FROM " TAKEN ") OPERATOR(pg_catalog.<) ({remaining})";
+	ZklHazard  *hazard;
 
-	add_hazard(builder,
-			   zkl_fill(test, "remaining", builder->sql.remaining, NULL),
-			   "has a trigger that prevents the deletion of rows",
-			   "Exclude those rows in the condition.");
+	hazard = make_hazard("has a trigger that prevents the deletion of rows", "Exclude those rows in the condition.");
+	test = zkl_fill(test, "remaining", builder->sql.remaining, NULL);
+	appendStringInfoString(builder->take_cases, add_hazard(builder, test, hazard));
 }
 
 /*
@@ -217,7 +250,7 @@ build_check(const Builder *builder)
 	return zkl_fill("WITH " TAKEN " AS NOT MATERIALIZED (SELECT " WHOLE_ROW " {all}) SELECT CASE {cases} END",
 					"table", builder->table,
 					"all", builder->all,
-					"cases", builder->cases->data,
+					"cases", builder->check_cases->data,
 					NULL);
 }
 
@@ -238,10 +271,10 @@ build_take(const Builder *builder)
 
 	if (zkl_side_uses(builder->source, ZKL_USE_DELETE))
 		template = "DELETE FROM {table} USING {chunk} WHERE {match} RETURNING {columns}";
-	if (builder->sql.check != NULL)
+	if (builder->takes_whole_rows)
 		columns = zkl_fill(ZKL_POSITION ", " WHOLE_ROW, "table", builder->table, NULL);
-	if (builder->cases->len > 0)
-		verdict = psprintf("CASE %s END", builder->cases->data);
+	if (builder->take_cases->len > 0)
+		verdict = psprintf("CASE %s END", builder->take_cases->data);
 	rows = zkl_fill(template,
 					"columns", columns,
 					"table", builder->table,
@@ -276,9 +309,11 @@ ZklSourceSql
 zkl_source_sql(const ZklSide *source, bool copies, const char *condition)
 {
 	const ZklTable *table = &source->table;
-	Builder		builder = {.source = source, .table = table->name, .cases = makeStringInfo()};
+	Builder		builder = {.source = source, .table = table->name};
 	ZklSourceSql *sql = &builder.sql;
 
+	builder.check_cases = makeStringInfo();
+	builder.take_cases = makeStringInfo();
 	builder.all = psprintf("FROM %s WHERE (%s\n)", table->name, condition);
 	builder.chunk = zkl_chunk_rows(table->nkeys);
 	builder.match = psprintf("%s AND %s", zkl_chunk_has_key(table, table->name, table), condition_for_chunk(condition));
@@ -302,14 +337,24 @@ zkl_source_sql(const ZklSide *source, bool copies, const char *condition)
 	return *sql;
 }
 
-void
-zkl_refuse_hazard(const ZklSide *source, const ZklSourceSql *sql, const char *verdict)
+const ZklHazard *
+zkl_hazard_of(const ZklSourceSql *sql, const char *verdict)
 {
-	const ZklHazard *hazard;
+	int			position;
 
 	if (verdict == NULL)
+		return NULL;
+	position = pg_strtoint32(verdict);
+	if (position < 0 || position >= list_length(sql->hazards))
+		elog(ERROR, "invalid verdict in a batch");
+	return list_nth(sql->hazards, position);
+}
+
+void
+zkl_refuse_hazard(const ZklSide *source, const ZklHazard *hazard)
+{
+	if (hazard == NULL)
 		return;
-	hazard = list_nth(sql->hazards, pg_strtoint32(verdict));
 	ereport(ERROR,
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 			 errmsg("%s %s", source->label, hazard->problem),

@@ -58,8 +58,14 @@ typedef struct ZklSourceSql
 /* The condition must be a complete expression. A copy neither locks nor deletes rows. */
 extern ZklSourceSql zkl_source_sql(const ZklSide *source, bool copies, const char *condition);
 
-/* Raises the error for a verdict, unless that is NULL. */
-extern void zkl_refuse_hazard(const ZklSide *source, const ZklSourceSql *sql, const char *verdict);
+/* Returns the hazard of a verdict, or NULL. */
+extern const ZklHazard *zkl_hazard_of(const ZklSourceSql *sql, const char *verdict);
+
+/* Raises the error for a hazard, unless that is NULL. */
+extern void zkl_refuse_hazard(const ZklSide *source, const ZklHazard *hazard);
+
+/* Returns the hazard of rows to which this table refers. */
+extern ZklHazard *zkl_referrer_hazard(const char *referrer);
 
 /* Does the condition look as if it had a subquery? No safety depends on the result. */
 extern bool zkl_has_subquery(const char *condition);

@@ -13,10 +13,6 @@
 #include "backend/batch/source_steps.h"
 #include "backend/batch/table.h"
 
-/* Returns the number of rows that this backend has deleted in all tables, since some earlier time. */
-static const char *const count_deleted_rows =
-"SELECT sum(pg_stat_get_xact_tuples_deleted(oid)) FROM pg_class WHERE relkind = 'r'";
-
 void
 zkl_source_read(ZklChunk *chunk)
 {
@@ -49,37 +45,71 @@ keep_taken_rows(ZklRows *rows, char *list)
 	zkl_keep_rows(rows, is_taken, true);
 }
 
+/* Can the deletion of a move reach other rows? */
+static bool
+has_effects(const ZklSide *source)
+{
+	if (!zkl_side_uses(source, ZKL_USE_MOVE_FROM))
+		return false;
+	return source->table.may_run_triggers || source->table.referrers != NIL;
+}
+
+/* Refuses a deletion that has reached other rows. */
+static ZklChunkOutcome
+check_effects(ZklChunk *chunk)
+{
+	static const ZklHazard trigger = {
+		.problem = "has a trigger that deletes other rows, which the move would not copy",
+		.hint = "Move those rows first.",
+	};
+	ZklSide    *source = &chunk->batch->source;
+	ZklEffect	effect = zkl_effects_judge(source, &chunk->effects, chunk->rows->nrows);
+
+	if (effect == ZKL_EFFECT_UNKNOWN)
+		return ZKL_CHUNK_ALTERED;
+	if (effect == ZKL_EFFECT_TRIGGER)
+		zkl_refuse_hazard(source, &trigger);
+	if (effect == ZKL_EFFECT_CASCADE)
+		zkl_refuse_hazard(source, zkl_referrer_hazard(chunk->effects.table));
+	if (effect == ZKL_EFFECT_NONE || source->must_predict)
+		return ZKL_CHUNK_DONE;
+
+	/*
+	 * A foreign key or a trigger has updated rows. A trigger may do that, so
+	 * the chunk is repeated with a search for referring rows.
+	 */
+	source->must_predict = true;
+	return ZKL_CHUNK_ALTERED;
+}
+
 ZklChunkOutcome
 zkl_source_take(ZklChunk *chunk)
 {
 	const ZklBatch *batch = chunk->batch;
 	const ZklSide *source = &batch->source;
-	bool		counts_deletions = zkl_side_uses(source, ZKL_USE_MOVE_FROM) && source->table.has_delete_triggers;
-	ZklRows    *before = NULL;
-	ZklRows    *after = NULL;
 	ZklRows    *taken;
 	ZklRows    *version;
 
-	if (counts_deletions)
-		before = zkl_link_add(source->link, 1, count_deleted_rows);
 	zkl_chunk_add(source, chunk->rows, ZKL_READ_VALUES, source->table.nkeys);
+	if (has_effects(source))
+		zkl_effects_begin(source, &chunk->effects);
 	zkl_side_select(source, ZKL_SETTINGS_OWN);
 	taken = zkl_link_add(source->link, ZKL_TAKE_COLUMNS, batch->source_sql.take);
+
+	/* A deferred constraint must refuse before the destination commits. */
+	zkl_add_constraint_check(source);
 	zkl_side_select(source, ZKL_SETTINGS_NEUTRAL);
-	if (counts_deletions)
-		after = zkl_link_add(source->link, 1, count_deleted_rows);
+	if (has_effects(source))
+		zkl_effects_end(source, &chunk->effects);
 	version = zkl_table_add_version(source);
 	zkl_side_run(source);
 
 	if (!zkl_table_has_version(source, version))
 		return ZKL_CHUNK_ALTERED;
-	zkl_refuse_hazard(source, &batch->source_sql, taken->values[0][ZKL_TAKE_VERDICT]);
+	zkl_refuse_hazard(source, zkl_hazard_of(&batch->source_sql, taken->values[0][ZKL_TAKE_VERDICT]));
 	keep_taken_rows(chunk->rows, taken->values[0][ZKL_TAKE_LIST]);
-	if (counts_deletions && zkl_only_number(after) - zkl_only_number(before) != chunk->rows->nrows)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("%s has a trigger that deletes other rows, which the move would not copy", source->label),
-				 errhint("Move those rows first.")));
+	if (has_effects(source))
+		return check_effects(chunk);
 	return ZKL_CHUNK_DONE;
 }
 

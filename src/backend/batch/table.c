@@ -48,30 +48,58 @@ enum
 	TABLE_NAME,
 	TABLE_REFERS_TO_ITSELF,
 	TABLE_HAS_DELETE_TRIGGERS,
+	TABLE_MAY_RUN_TRIGGERS,
+	TABLE_HAS_COUNTS,
+	TABLE_TREE,
+	TABLE_CASCADED,
+	TABLE_RESET,
 	TABLE_PUBLICATIONS,
 	TABLE_COLUMNS
 };
 
-/* Returns the facts about the whole table. Only the source of a move needs its publications. */
+/*
+ * Returns the facts about the whole table. Only the source of a move needs its publications. In pg_constraint,
+ * each partition of a referring table has a row of its own.
+ */
 static const char *const read_facts =
 "SELECT format('%s.%I', c.relnamespace::regnamespace, c.relname), "
 "  EXISTS (SELECT FROM pg_constraint WHERE conrelid = ANY (family) AND confrelid = ANY (family)), "
 "  " ZKL_HAS_DELETE_TRIGGERS ", "
+"  EXISTS (WITH RECURSIVE reached (oid) AS (SELECT unnest(tree) "
+"      UNION SELECT conrelid FROM reached r JOIN pg_constraint ON confrelid = r.oid "
+"      WHERE {deletes} AND confdeltype IN ('c', 'n', 'd')) "
+"    SELECT FROM reached r JOIN pg_trigger ON tgrelid = r.oid WHERE " ZKL_IS_USER_TRIGGER "), "
+"  current_setting('track_counts')::boolean, "
+"  tree, "
+"  ARRAY(SELECT DISTINCT conrelid FROM pg_constraint WHERE confrelid = ANY (tree) AND confdeltype = 'c'), "
+"  ARRAY(SELECT DISTINCT conrelid FROM pg_constraint WHERE confrelid = ANY (tree) AND confdeltype IN ('n', 'd')), "
 "  ARRAY(SELECT pubname::text FROM pg_publication "
 "    WHERE {moves} AND pubdelete "
 "    AND EXISTS (SELECT FROM pg_get_publication_tables(pubname::text) WHERE relid = ANY (family))) "
 "FROM " ZKL_TABLE_AND_FAMILY;
+
+/* Returns the value as a constant of SQL. */
+static const char *
+sql_boolean(bool value)
+{
+	return value ? "true" : "false";
+}
 
 /* Fills in what does not concern single columns. */
 static void
 describe_whole(ZklSide *side)
 {
 	ZklTable   *table = &side->table;
-	const char *moves = zkl_side_uses(side, ZKL_USE_MOVE_FROM) ? "true" : "false";
-	const char *sql = zkl_fill(read_facts, "oid", side->oid, "moves", moves, NULL);
-	ZklRows    *rows = zkl_side_query(side, TABLE_COLUMNS, sql);
+	const char *sql;
+	ZklRows    *rows;
 	char	  **facts;
 
+	sql = zkl_fill(read_facts,
+				   "oid", side->oid,
+				   "deletes", sql_boolean(zkl_side_uses(side, ZKL_USE_DELETE)),
+				   "moves", sql_boolean(zkl_side_uses(side, ZKL_USE_MOVE_FROM)),
+				   NULL);
+	rows = zkl_side_query(side, TABLE_COLUMNS, sql);
 	if (rows->nrows == 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_UNDEFINED_TABLE),
@@ -80,6 +108,11 @@ describe_whole(ZklSide *side)
 	table->name = facts[TABLE_NAME];
 	table->refers_to_itself = zkl_is_true(facts[TABLE_REFERS_TO_ITSELF]);
 	table->has_delete_triggers = zkl_is_true(facts[TABLE_HAS_DELETE_TRIGGERS]);
+	table->may_run_triggers = zkl_is_true(facts[TABLE_MAY_RUN_TRIGGERS]);
+	table->has_counts = zkl_is_true(facts[TABLE_HAS_COUNTS]);
+	table->tree = facts[TABLE_TREE];
+	table->cascaded = facts[TABLE_CASCADED];
+	table->reset = facts[TABLE_RESET];
 	table->publications = facts[TABLE_PUBLICATIONS];
 }
 
