@@ -13,6 +13,24 @@
 #include "backend/batch/source_steps.h"
 #include "backend/batch/table.h"
 
+/*
+ * Refuses a row whose key another row has too, unless this is a purge. A load without triggers leaves such
+ * rows under a deferrable key. The destination could keep only one of them.
+ */
+static void
+refuse_repeated_key(const ZklChunk *chunk, int row)
+{
+	const ZklSide *source = &chunk->batch->source;
+	char	  **values = chunk->rows->values[row] + ZKL_READ_VALUES;
+
+	if (!chunk->batch->request->copies)
+		return;
+	ereport(ERROR,
+			(errcode(ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION),
+			 errmsg("%s has more than one row with %s", source->label, zkl_describe_key(&source->table, values)),
+			 errhint("Delete one of those rows, or give it another key.")));
+}
+
 void
 zkl_source_read(ZklChunk *chunk)
 {
@@ -29,6 +47,9 @@ zkl_source_read(ZklChunk *chunk)
 	chunk->rows = zkl_side_query(source, ncolumns, batch->source_sql.read);
 	if (chunk->rows->nrows == 0)
 		return;
+	for (int row = 1; row < chunk->rows->nrows; row++)
+		if (strcmp(chunk->rows->values[row][ZKL_READ_POSITION], chunk->rows->values[row - 1][ZKL_READ_POSITION]) == 0)
+			refuse_repeated_key(chunk, row);
 	last = chunk->rows->values[chunk->rows->nrows - 1];
 	if (zkl_is_true(last[ZKL_READ_FULL]))
 		chunk->keys->nrows = zkl_read_position(last[ZKL_READ_POSITION], chunk->keys->nrows, NULL);
@@ -36,12 +57,19 @@ zkl_source_read(ZklChunk *chunk)
 
 /* Keeps only the rows that are in the list of the statement "take". */
 static void
-keep_taken_rows(ZklRows *rows, char *list)
+keep_taken_rows(const ZklChunk *chunk, char *list)
 {
+	ZklRows    *rows = chunk->rows;
 	bool	   *is_taken = palloc0(rows->nrows + 1);
 
 	while (list != NULL && *list != '\0')
-		is_taken[zkl_read_position(list, rows->nrows, &list)] = true;
+	{
+		int			position = zkl_read_position(list, rows->nrows, &list);
+
+		if (is_taken[position])
+			refuse_repeated_key(chunk, position - 1);
+		is_taken[position] = true;
+	}
 	zkl_keep_rows(rows, is_taken, true);
 }
 
@@ -107,7 +135,7 @@ zkl_source_take(ZklChunk *chunk)
 	if (!zkl_table_has_version(source, version))
 		return ZKL_CHUNK_ALTERED;
 	zkl_refuse_hazard(source, zkl_hazard_of(&batch->source_sql, taken->values[0][ZKL_TAKE_VERDICT]));
-	keep_taken_rows(chunk->rows, taken->values[0][ZKL_TAKE_LIST]);
+	keep_taken_rows(chunk, taken->values[0][ZKL_TAKE_LIST]);
 	if (has_effects(source))
 		return check_effects(chunk);
 	return ZKL_CHUNK_DONE;
