@@ -66,14 +66,15 @@ copy_rows(ZklChunk *chunk)
 	const ZklBatch *batch = chunk->batch;
 	ZklBatchCounts *counts = &chunk->counts;
 	int			taken = chunk->rows->nrows;
-	ZklChunkOutcome outcome;
+	ZklChunkOutcome outcome = ZKL_CHUNK_DIFFERS;
 
-	zkl_side_commit(&batch->source);
-	do
+	if (taken == 0)
+		return ZKL_CHUNK_DONE;
+	while (outcome == ZKL_CHUNK_DIFFERS && chunk->rows->nrows > 0)
 	{
 		outcome = zkl_destination_put(chunk, true);
 		end_transaction(&batch->destination, outcome);
-	} while (outcome == ZKL_CHUNK_DIFFERS && chunk->rows->nrows > 0);
+	}
 
 	counts->done = Min(chunk->written, chunk->rows->nrows);
 	counts->present = chunk->rows->nrows - counts->done;
@@ -95,20 +96,21 @@ take_steps(ZklChunk *chunk)
 	outcome = zkl_source_take(chunk);
 	if (outcome != ZKL_CHUNK_DONE)
 	{
-		zkl_side_rollback(source);
+		if (request->deletes)
+			zkl_side_rollback(source);
 		return outcome;
 	}
 	zkl_source_count_others(chunk, found);
 
+	if (!request->deletes)
+		return copy_rows(chunk);
 	if (!request->copies || chunk->rows->nrows == 0)
 	{
 		zkl_side_commit(source);
 		chunk->counts.done = chunk->rows->nrows;
 		return ZKL_CHUNK_DONE;
 	}
-	if (request->deletes)
-		return move_rows(chunk);
-	return copy_rows(chunk);
+	return move_rows(chunk);
 }
 
 /* Adds the counts of a chunk to those of the call. */

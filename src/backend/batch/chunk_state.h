@@ -26,6 +26,7 @@ typedef struct ZklChunk
 	ZklRows    *keys;
 	ZklRows    *rows;			/* of "read"; each step removes those that it
 								 * has no use for */
+	ZklRows    *taken;			/* the result of "take" */
 	ZklEffects	effects;		/* of the deletion */
 	int			written;		/* by the last insertion */
 	ZklBatchCounts counts;

@@ -358,12 +358,24 @@ zkl_link_run(ZklLink *link)
 }
 
 void
-zkl_link_begin(ZklLink *link)
+zkl_link_begin(ZklLink *link, const char *isolation)
 {
 	if (link->server != NULL)
-		(void) zkl_link_add(link, 0, "BEGIN ISOLATION LEVEL READ COMMITTED");
+		(void) zkl_link_add(link, 0, psprintf("BEGIN ISOLATION LEVEL %s", isolation));
 	else
-		SetConfigOption("transaction_isolation", "read committed", PGC_USERSET, PGC_S_SESSION);
+		SetConfigOption("transaction_isolation", isolation, PGC_USERSET, PGC_S_SESSION);
+}
+
+void
+zkl_link_end_reading(ZklLink *link)
+{
+	if (link->server != NULL)
+	{
+		(void) zkl_link_add(link, 0, "COMMIT");
+		return;
+	}
+	zkl_link_run(link);
+	zkl_link_commit(link);
 }
 
 void

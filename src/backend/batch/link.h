@@ -73,8 +73,14 @@ extern ZklRows *zkl_link_add(ZklLink *link, int ncolumns, const char *sql);
 /* Runs the added statements. A local link needs a nonatomic SPI connection. */
 extern void zkl_link_run(ZklLink *link);
 
-/* Begins a READ COMMITTED transaction with the next statement. */
-extern void zkl_link_begin(ZklLink *link);
+/* Begins a transaction of this isolation level with the next statement. */
+extern void zkl_link_begin(ZklLink *link, const char *isolation);
+
+/*
+ * Commits a transaction that has written no row. In another database, the commit shares the round trip of the
+ * added statements.
+ */
+extern void zkl_link_end_reading(ZklLink *link);
 
 /*
  * End the transaction. No statement may be outstanding, so that a server that has not noticed the end

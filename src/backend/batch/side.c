@@ -142,10 +142,11 @@ add_setting(const ZklSide *side, const char *name, const char *value)
 	(void) zkl_link_add(side->link, 1, psprintf("SELECT " SET_LOCAL("%s", "%s"), name, quote_literal_cstr(value)));
 }
 
-void
-zkl_side_begin(const ZklSide *side)
+/* Begins a transaction of this isolation level, and saves its settings. */
+static void
+begin(const ZklSide *side, const char *isolation)
 {
-	zkl_link_begin(side->link);
+	zkl_link_begin(side->link, isolation);
 	if (side->checks_client)
 		add_setting(side, "client_connection_check_interval", "250ms");
 	if (side->date_order != NULL)
@@ -153,6 +154,26 @@ zkl_side_begin(const ZklSide *side)
 	if (side->interval_style != NULL)
 		add_setting(side, "IntervalStyle", side->interval_style);
 	(void) zkl_link_add(side->link, 1, prepare_transaction);
+}
+
+void
+zkl_side_begin(const ZklSide *side)
+{
+	begin(side, "read committed");
+}
+
+void
+zkl_side_begin_snapshot(const ZklSide *side)
+{
+	begin(side, "repeatable read");
+}
+
+void
+zkl_side_end_reading(const ZklSide *side)
+{
+	zkl_side_at_fault = side;
+	zkl_link_end_reading(side->link);
+	zkl_side_at_fault = NULL;
 }
 
 void

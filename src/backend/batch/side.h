@@ -83,6 +83,12 @@ extern void zkl_side_set_encoding(const ZklSide *side, int encoding);
 
 /* Begins a transaction with the database's own settings. It commits durably. */
 extern void zkl_side_begin(const ZklSide *side);
+
+/* The same for a transaction in which all statements have one snapshot. */
+extern void zkl_side_begin_snapshot(const ZklSide *side);
+
+/* These end the transaction, as the functions of link.h do. */
+extern void zkl_side_end_reading(const ZklSide *side);
 extern void zkl_side_commit(const ZklSide *side);
 extern void zkl_side_rollback(const ZklSide *side);
 

@@ -39,9 +39,17 @@ zkl_source_read(ZklChunk *chunk)
 	int			ncolumns = ZKL_READ_VALUES + list_length(source->table.columns);
 	char	  **last;
 
-	zkl_side_begin(source);
+	/*
+	 * The condition must see the versions of the rows that were read. A
+	 * deletion locks them, and a copy uses one snapshot.
+	 */
 	if (batch->request->deletes)
+	{
+		zkl_side_begin(source);
 		zkl_present_token(batch, source);
+	}
+	else
+		zkl_side_begin_snapshot(source);
 	zkl_side_select(source, ZKL_SETTINGS_NEUTRAL);
 	zkl_chunk_add(source, chunk->keys, 0, source->table.nkeys);
 	chunk->rows = zkl_side_query(source, ncolumns, batch->source_sql.read);
@@ -110,32 +118,66 @@ check_effects(ZklChunk *chunk)
 	return ZKL_CHUNK_ALTERED;
 }
 
-ZklChunkOutcome
-zkl_source_take(ZklChunk *chunk)
+/* Adds the statements that delete the rows which meet the condition. Returns the query of the version. */
+static ZklRows *
+add_deletion(ZklChunk *chunk)
 {
-	const ZklBatch *batch = chunk->batch;
-	const ZklSide *source = &batch->source;
-	ZklRows    *taken;
-	ZklRows    *version;
+	const ZklSide *source = &chunk->batch->source;
 
-	zkl_chunk_add(source, chunk->rows, ZKL_READ_VALUES, source->table.nkeys);
 	if (has_effects(source))
 		zkl_effects_begin(source, &chunk->effects);
 	zkl_side_select(source, ZKL_SETTINGS_OWN);
-	taken = zkl_link_add(source->link, ZKL_TAKE_COLUMNS, batch->source_sql.take);
+	chunk->taken = zkl_link_add(source->link, ZKL_TAKE_COLUMNS, chunk->batch->source_sql.take);
 
 	/* A deferred constraint must refuse before the destination commits. */
 	zkl_add_constraint_check(source);
 	zkl_side_select(source, ZKL_SETTINGS_NEUTRAL);
 	if (has_effects(source))
 		zkl_effects_end(source, &chunk->effects);
+	return zkl_table_add_version(source);
+}
+
+/*
+ * The same for a copy, which only selects them. Its snapshot can be older than its lock on the table, so the
+ * version needs a transaction of its own.
+ */
+static ZklRows *
+add_selection(ZklChunk *chunk)
+{
+	const ZklSide *source = &chunk->batch->source;
+	ZklRows    *version;
+
+	zkl_side_select(source, ZKL_SETTINGS_OWN);
+	chunk->taken = zkl_link_add(source->link, ZKL_TAKE_COLUMNS, chunk->batch->source_sql.take);
+	zkl_side_end_reading(source);
+
+	zkl_side_begin(source);
+	zkl_side_select(source, ZKL_SETTINGS_NEUTRAL);
 	version = zkl_table_add_version(source);
+	zkl_side_end_reading(source);
+	return version;
+}
+
+ZklChunkOutcome
+zkl_source_take(ZklChunk *chunk)
+{
+	const ZklBatch *batch = chunk->batch;
+	const ZklSide *source = &batch->source;
+	ZklRows    *version;
+	char	  **taken;
+
+	zkl_chunk_add(source, chunk->rows, ZKL_READ_VALUES, source->table.nkeys);
+	if (batch->request->deletes)
+		version = add_deletion(chunk);
+	else
+		version = add_selection(chunk);
 	zkl_side_run(source);
 
 	if (!zkl_table_has_version(source, version))
 		return ZKL_CHUNK_ALTERED;
-	zkl_refuse_hazard(source, zkl_hazard_of(&batch->source_sql, taken->values[0][ZKL_TAKE_VERDICT]));
-	keep_taken_rows(chunk, taken->values[0][ZKL_TAKE_LIST]);
+	taken = chunk->taken->values[0];
+	zkl_refuse_hazard(source, zkl_hazard_of(&batch->source_sql, taken[ZKL_TAKE_VERDICT]));
+	keep_taken_rows(chunk, taken[ZKL_TAKE_LIST]);
 	if (has_effects(source))
 		return check_effects(chunk);
 	return ZKL_CHUNK_DONE;

@@ -15,7 +15,7 @@
 /* Begins the transaction, and reads the rows. Drops the keys that do not fit into the chunk. */
 extern void zkl_source_read(ZklChunk *chunk);
 
-/* Keeps the rows that meet the condition, and deletes them unless this is a copy. */
+/* Keeps the rows that meet the condition. A copy then ends its transaction, and the others delete those rows. */
 extern ZklChunkOutcome zkl_source_take(ZklChunk *chunk);
 
 /* Counts the keys whose rows were not taken. The read has found that many rows, and skipped the locked ones. */
