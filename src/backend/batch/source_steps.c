@@ -55,12 +55,20 @@ zkl_source_read(ZklChunk *chunk)
 	chunk->rows = zkl_side_query(source, ncolumns, batch->source_sql.read);
 	if (chunk->rows->nrows == 0)
 		return;
-	for (int row = 1; row < chunk->rows->nrows; row++)
-		if (strcmp(chunk->rows->values[row][ZKL_READ_POSITION], chunk->rows->values[row - 1][ZKL_READ_POSITION]) == 0)
-			refuse_repeated_key(chunk, row);
 	last = chunk->rows->values[chunk->rows->nrows - 1];
 	if (zkl_is_true(last[ZKL_READ_FULL]))
 		chunk->keys->nrows = zkl_read_position(last[ZKL_READ_POSITION], chunk->keys->nrows, NULL);
+}
+
+/* Refuses a key for which the read has returned several rows. */
+static void
+check_keys(const ZklChunk *chunk)
+{
+	char	 ***rows = chunk->rows->values;
+
+	for (int row = 1; row < chunk->rows->nrows; row++)
+		if (strcmp(rows[row][ZKL_READ_POSITION], rows[row - 1][ZKL_READ_POSITION]) == 0)
+			refuse_repeated_key(chunk, row);
 }
 
 /* Keeps only the rows that are in the list of the statement "take". */
@@ -177,6 +185,7 @@ zkl_source_take(ZklChunk *chunk)
 		return ZKL_CHUNK_ALTERED;
 	taken = chunk->taken->values[0];
 	zkl_refuse_hazard(source, zkl_hazard_of(&batch->source_sql, taken[ZKL_TAKE_VERDICT]));
+	check_keys(chunk);
 	keep_taken_rows(chunk, taken[ZKL_TAKE_LIST]);
 	if (has_effects(source))
 		return check_effects(chunk);
