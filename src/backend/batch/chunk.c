@@ -27,14 +27,24 @@
 #include "backend/batch/destination_steps.h"
 #include "backend/batch/source_steps.h"
 
-/* Commits the side's transaction if the chunk is done, and otherwise rolls it back. */
+/* Commits the source's transaction if the chunk is done, and otherwise rolls it back. */
 static void
-end_transaction(const ZklSide *side, ZklChunkOutcome outcome)
+end_source(const ZklChunk *chunk, ZklChunkOutcome outcome)
 {
 	if (outcome == ZKL_CHUNK_DONE)
-		zkl_side_commit(side);
+		zkl_side_commit(&chunk->batch->source);
 	else
-		zkl_side_rollback(side);
+		zkl_side_rollback(&chunk->batch->source);
+}
+
+/* The same for the destination. */
+static void
+end_destination(const ZklChunk *chunk, ZklChunkOutcome outcome)
+{
+	if (outcome == ZKL_CHUNK_DONE)
+		zkl_destination_commit(chunk->batch);
+	else
+		zkl_side_rollback(&chunk->batch->destination);
 }
 
 /* Steps 2 and 3 of a move. One different row rolls the whole chunk back, because all its rows are deleted. */
@@ -47,8 +57,8 @@ move_rows(ZklChunk *chunk)
 	ZklChunkOutcome outcome = zkl_destination_put(chunk, is_separate);
 
 	if (is_separate)
-		end_transaction(&batch->destination, outcome);
-	end_transaction(&batch->source, outcome);
+		end_destination(chunk, outcome);
+	end_source(chunk, outcome);
 	if (outcome == ZKL_CHUNK_DONE)
 		chunk->counts.done = taken;
 	else
@@ -63,7 +73,6 @@ move_rows(ZklChunk *chunk)
 static ZklChunkOutcome
 copy_rows(ZklChunk *chunk)
 {
-	const ZklBatch *batch = chunk->batch;
 	ZklBatchCounts *counts = &chunk->counts;
 	int			taken = chunk->rows->nrows;
 	ZklChunkOutcome outcome = ZKL_CHUNK_DIFFERS;
@@ -73,7 +82,7 @@ copy_rows(ZklChunk *chunk)
 	while (outcome == ZKL_CHUNK_DIFFERS && chunk->rows->nrows > 0)
 	{
 		outcome = zkl_destination_put(chunk, true);
-		end_transaction(&batch->destination, outcome);
+		end_destination(chunk, outcome);
 	}
 
 	counts->done = Min(chunk->written, chunk->rows->nrows);

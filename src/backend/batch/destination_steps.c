@@ -11,7 +11,12 @@
 
 #include "backend/batch/chunk_sql.h"
 #include "backend/batch/destination_steps.h"
+#include "backend/batch/step_timer.h"
 #include "backend/batch/table.h"
+#include "common/clock.h"
+
+/* A commit that takes longer may have waited for a standby until somebody canceled it. */
+#define SLOW_COMMIT		ZKL_MS(1000)
 
 /* Describes a row of the statement "compare" for the error at the end of the call. */
 static void
@@ -81,4 +86,39 @@ zkl_destination_put(ZklChunk *chunk, bool begins)
 		differs[zkl_read_position(different->values[row][ZKL_COMPARE_POSITION], chunk->rows->nrows, NULL)] = true;
 	zkl_keep_rows(chunk->rows, differs, false);
 	return ZKL_CHUNK_DIFFERS;
+}
+
+/*
+ * Waits until the standbys have all earlier commits. A commit waits only if its transaction has written, and
+ * presenting the token is such a write.
+ */
+static void
+confirm_commit(const ZklBatch *batch)
+{
+	const ZklSide *destination = &batch->destination;
+
+	/* The source ends a transaction that stays idle for longer than a step. */
+	zkl_step_begin();
+	if (batch->request->deletes)
+		(void) zkl_side_query(&batch->source, 1, "SELECT 1");
+
+	zkl_side_begin(destination);
+	zkl_present_token(batch, destination);
+	zkl_side_run(destination);
+	zkl_side_commit(destination);
+	zkl_step_begin();
+}
+
+/*
+ * A canceled wait for a standby ends with a WARNING, and the commit succeeds. dblink hides that WARNING, so a
+ * slow commit is confirmed. Once must be enough, because a distant standby makes every commit slow.
+ */
+void
+zkl_destination_commit(const ZklBatch *batch)
+{
+	ZklTime		start = zkl_now();
+
+	zkl_side_commit(&batch->destination);
+	if (zkl_side_is_remote(&batch->destination) && zkl_now() - start > SLOW_COMMIT)
+		confirm_commit(batch);
 }

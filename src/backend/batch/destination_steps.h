@@ -18,4 +18,7 @@
  */
 extern ZklChunkOutcome zkl_destination_put(ZklChunk *chunk, bool begins);
 
+/* Commits a transaction that "put" has begun. When this returns, the synchronous standbys have the copies. */
+extern void zkl_destination_commit(const ZklBatch *batch);
+
 #endif							/* ZKL_BATCH_DESTINATION_STEPS_H */
