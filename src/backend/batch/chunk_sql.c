@@ -128,3 +128,19 @@ zkl_chunk_has_key(const ZklTable *table, const char *alias, const ZklTable *sour
 	}
 	return sql->data;
 }
+
+/*
+ * A cast to text calls the output function, unless the type has a cast of its own. Such a cast can lose data,
+ * so concat() takes its place. With XML it is the reverse: the output function drops the declaration.
+ */
+char *
+zkl_chunk_text_of(const ZklColumn *column)
+{
+	const char *template = "t.{name}::text";
+
+	if (column->is_xml_array)
+		template = "t.{name}::text[]::text";
+	else if (column->has_own_cast && !column->is_xml)
+		template = "CASE WHEN num_nulls(t.{name}) = 0 THEN concat(t.{name}) END";
+	return zkl_fill(template, "name", column->name, NULL);
+}

@@ -34,4 +34,7 @@ extern char *zkl_chunk_rows(int ncolumns);
  */
 extern char *zkl_chunk_has_key(const ZklTable *table, const char *alias, const ZklTable *source);
 
+/* Returns the text of a column of "t", as a chunk has it. The expression needs the neutral settings. */
+extern char *zkl_chunk_text_of(const ZklColumn *column);
+
 #endif							/* ZKL_BATCH_CHUNK_SQL_H */

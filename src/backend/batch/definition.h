@@ -23,6 +23,9 @@ typedef struct ZklColumn
 	bool		is_generated;
 	bool		is_identity;	/* GENERATED ALWAYS */
 	bool		is_varlena;
+	bool		has_own_cast;	/* to text, which is not its output function */
+	bool		is_xml;
+	bool		is_xml_array;
 	bool		has_oids;		/* can refer to large objects */
 
 	/* The rest is set only for the columns of the key. */

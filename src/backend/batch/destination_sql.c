@@ -109,13 +109,6 @@ static const char *const compare_rows =
 "  OFFSET 0) r "
 "WHERE differs IS DISTINCT FROM -1";
 
-/* Returns the text of a column of "t". concat() calls the output function; a cast to text can lose data. */
-static char *
-printed(const ZklColumn *column)
-{
-	return zkl_fill("CASE WHEN num_nulls(t.{name}) = 0 THEN concat(t.{name}) END", "name", column->name, NULL);
-}
-
 /* Returns the statement "compare". */
 static char *
 build_compare(const ZklTable *table, const ZklTable *source)
@@ -124,7 +117,7 @@ build_compare(const ZklTable *table, const ZklTable *source)
 
 	for (int i = 0; i < list_length(source->columns); i++)
 	{
-		const char *text = printed(column_for(table, source, i));
+		const char *text = zkl_chunk_text_of(column_for(table, source, i));
 
 		appendStringInfo(cases, " WHEN %s COLLATE \"C\" IS DISTINCT FROM \"zk %d\" THEN %d", text, i, i);
 	}

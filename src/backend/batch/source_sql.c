@@ -161,11 +161,12 @@ add_kept_rows_hazard(Builder *builder)
  */
 static const char *const read_rows =
 "WITH found AS MATERIALIZED ("
-"  SELECT " ZKL_POSITION ", row_number() OVER w AS number, sum(size) OVER w > {limit} AS is_full{names} "
+"  SELECT " ZKL_POSITION ", row_number() OVER w AS number, "
+"    sum(({size})::float8) OVER w > {limit} AS is_full, {names} "
 "  FROM {chunk}, "
-"    LATERAL (SELECT ({size})::float8 AS size{columns} FROM {table} t WHERE {has_key} OFFSET 0 {lock}) t "
+"    LATERAL (SELECT {columns} FROM {table} t WHERE {has_key} OFFSET 0 {lock}) t "
 "  WINDOW w AS (ROWS UNBOUNDED PRECEDING)) "
-"SELECT " ZKL_POSITION ", is_full{names} "
+"SELECT " ZKL_POSITION ", is_full, {names} "
 "FROM found "
 "LIMIT (SELECT number FROM found WHERE is_full LIMIT 1)";
 
@@ -185,9 +186,13 @@ build_read(const Builder *builder)
 		const ZklColumn *column = zkl_column_at(table, i);
 
 		if (column->is_varlena)
-			appendStringInfo(size, " + coalesce(octet_length(t.%s::text), 0)", column->name);
-		appendStringInfo(columns, ", t.%s AS c%d", column->name, i);
-		appendStringInfo(names, ", c%d", i);
+		{
+			zkl_append_item(columns, ", ", psprintf("%s AS c%d", zkl_chunk_text_of(column), i));
+			appendStringInfo(size, " + coalesce(octet_length(c%d), 0)", i);
+		}
+		else
+			zkl_append_item(columns, ", ", psprintf("t.%s AS c%d", column->name, i));
+		zkl_append_item(names, ", ", psprintf("c%d", i));
 	}
 
 	/* A wait for a row could make the application the victim of a deadlock. */

@@ -123,6 +123,9 @@ enum
 	COLUMN_IS_GENERATED,
 	COLUMN_IS_IDENTITY,
 	COLUMN_IS_VARLENA,
+	COLUMN_HAS_OWN_CAST,
+	COLUMN_IS_XML,
+	COLUMN_IS_XML_ARRAY,
 	COLUMN_HAS_OIDS,
 	COLUMN_COLUMNS
 };
@@ -134,6 +137,9 @@ static const char *const read_columns =
 "  attgenerated <> '', "
 "  attidentity = 'a', "
 "  attlen = -1, "
+"  EXISTS (SELECT FROM pg_cast WHERE (castsource, casttarget) = (base, 'text'::regtype)), "
+"  base = 'xml'::regtype, "
+"  base IN (SELECT typarray FROM pg_type WHERE 'xml'::regtype IN (oid, typbasetype)), "
 "  base IN (SELECT unnest(ARRAY[oid, typarray]) FROM pg_type WHERE 'oid'::regtype IN (oid, typbasetype)) "
 "FROM pg_attribute, "
 "  LATERAL (WITH RECURSIVE t (oid) AS (SELECT atttypid "
@@ -158,6 +164,9 @@ describe_columns(ZklSide *side)
 		column->is_generated = zkl_is_true(facts[COLUMN_IS_GENERATED]);
 		column->is_identity = zkl_is_true(facts[COLUMN_IS_IDENTITY]);
 		column->is_varlena = zkl_is_true(facts[COLUMN_IS_VARLENA]);
+		column->has_own_cast = zkl_is_true(facts[COLUMN_HAS_OWN_CAST]);
+		column->is_xml = zkl_is_true(facts[COLUMN_IS_XML]);
+		column->is_xml_array = zkl_is_true(facts[COLUMN_IS_XML_ARRAY]);
 		column->has_oids = zkl_is_true(facts[COLUMN_HAS_OIDS]);
 		side->table.columns = lappend(side->table.columns, column);
 	}
