@@ -82,51 +82,145 @@ zkl_chunk_add(const ZklSide *side, const ZklRows *rows, int first, int count)
 	(void) zkl_link_add(side->link, 1, sql.data);
 }
 
-/*
- * Returns a column of the chunk as an array. The subquery hides its size. The planner then assumes ten rows,
- * and looks each up instead of reading the whole table.
- */
+/* Returns a column of the chunk as an array of text. The planner can evaluate it, and then knows its size. */
 static char *
-chunk_array(int column)
+visible_array(int column)
 {
-	return psprintf("(SELECT pg_catalog.current_setting('zk_batch.column%d')::pg_catalog.text[])", column);
+	return psprintf("pg_catalog.current_setting('zk_batch.column%d')::pg_catalog.text[]", column);
+}
+
+/* The same in a subquery, which hides the size. */
+static char *
+hidden_array(int column)
+{
+	return psprintf("(SELECT %s)", visible_array(column));
 }
 
 char *
-zkl_chunk_rows(int ncolumns)
+zkl_chunk_array(int column, const char *type)
+{
+	return zkl_fill("(SELECT {array}::{type}[])::{type}[]", "array", visible_array(column), "type", type, NULL);
+}
+
+/* Returns the chunk as an item of FROM. "array" returns each of its columns. */
+static char *
+unnest_columns(int ncolumns, char *(*array) (int))
 {
 	StringInfo	arrays = makeStringInfo();
 	StringInfo	names = makeStringInfo();
 
 	for (int i = 0; i < ncolumns; i++)
 	{
-		zkl_append_item(arrays, ", ", psprintf("pg_catalog.unnest(%s)", chunk_array(i)));
+		zkl_append_item(arrays, ", ", psprintf("pg_catalog.unnest(%s)", array(i)));
 		appendStringInfo(names, "\"zk %d\", ", i);
 	}
 	return psprintf("ROWS FROM (%s) WITH ORDINALITY AS \"zk chunk\" (%s" ZKL_POSITION ")", arrays->data, names->data);
 }
 
 char *
-zkl_chunk_has_key(const ZklTable *table, const char *alias, const ZklTable *source)
+zkl_chunk_rows(int ncolumns)
 {
+	return unnest_columns(ncolumns, hidden_array);
+}
+
+/* Returns a column of the key, as the operators of its index take it. */
+static char *
+key_column(const ZklColumn *column, const char *alias)
+{
+	return psprintf("%s.%s::%s", alias, column->name, column->operand_type);
+}
+
+/* Compares a column of the key with the value in the chunk. The template has {column}, {value} and the operators. */
+static char *
+compare_key(const char *template, const ZklColumn *column, const char *alias, const ZklTable *source)
+{
+	int			position = zkl_find_column(source, column->name);
+
+	return zkl_fill(template,
+					"column", key_column(column, alias),
+					"value", psprintf("\"zk %d\"::%s::%s%s", position, column->type, column->operand_type, column->collate),
+					"equals", column->equals,
+					"at_least", column->at_least,
+					"at_most", column->at_most,
+					NULL);
+}
+
+/* Returns the condition that a row of "table", called "alias", has the key of the chunk's row. */
+static char *
+has_key(const ZklTable *table, const char *alias, const ZklTable *source)
+{
+	StringInfo	sql = makeStringInfo();
+
+	for (int i = 0; i < table->nkeys; i++)
+		zkl_append_item(sql, " AND ", compare_key("{column} {equals} {value}", zkl_column_at(table, i), alias, source));
+	return sql->data;
+}
+
+/*
+ * The same condition in a form that steers the planner to the key's index:
+ *
+ * - "= ANY" serves an index and selects a partition as "=" does. It permits no hash or merge join, and the
+ *   planner does not take the column for a constant, so ORDER BY keeps its effect.
+ * - A range has a fixed estimate. An index on only that column therefore never looks as good as the key's,
+ *   even if the statistics say that its values are unique.
+ *
+ * Within the key's index, the first column needs "= ANY", because a range would not end the scan.
+ */
+static char *
+has_key_by_index(const ZklTable *table, const char *alias, const ZklTable *source)
+{
+	const char *any = "{column} {equals} ANY (ARRAY[{value}])";
+	const char *range = "{column} {at_least} {value} AND {column} {at_most} {value}";
 	StringInfo	sql = makeStringInfo();
 
 	for (int i = 0; i < table->nkeys; i++)
 	{
 		const ZklColumn *column = zkl_column_at(table, i);
-		char	   *test;
+		bool		is_last = i == table->nkeys - 1;
 
-		test = zkl_fill("{alias}.{column}::{type} {equals} {value}::{type}{collate}",
-						"alias", alias,
-						"column", column->name,
-						"type", column->type,
-						"equals", column->equals,
-						"value", psprintf("\"zk %d\"", zkl_find_column(source, column->name)),
-						"collate", column->collate,
-						NULL);
-		zkl_append_item(sql, " AND ", test);
+		if (column->has_array_type && (i == 0 || !is_last || table->is_partitioned))
+			zkl_append_item(sql, " AND ", compare_key(any, column, alias, source));
+		if (!column->has_array_type || (i > 0 && is_last))
+			zkl_append_item(sql, " AND ", compare_key(range, column, alias, source));
 	}
 	return sql->data;
+}
+
+/*
+ * An index on a part of the key looks as good as the key's if that part was unique so far. The rows of a
+ * batch can share one value of it. Only the key's index has the requested order, and sorting is disabled.
+ */
+char *
+zkl_chunk_lookup(const ZklTable *table, const ZklTable *source)
+{
+	StringInfo	order = makeStringInfo();
+
+	if (!table->has_rival_index)
+		return psprintf("FROM %s t WHERE %s", table->name, has_key(table, "t", source));
+	for (int i = 0; i < table->nkeys; i++)
+	{
+		const ZklColumn *column = zkl_column_at(table, i);
+
+		zkl_append_item(order, ", ", psprintf("%s%s %s", key_column(column, "t"), column->collate, column->order));
+	}
+	return psprintf("FROM %s t WHERE %s ORDER BY %s", table->name, has_key_by_index(table, "t", source), order->data);
+}
+
+/*
+ * For ten keys, the planner uses the index of an ordinary table. For a partitioned table, it expects each key
+ * to visit every partition, and would rather read them all. With only nested loops to choose from, and the
+ * true number of keys, it uses their indexes.
+ */
+char *
+zkl_chunk_join(const ZklTable *table, char **condition)
+{
+	if (table->is_keyless || !(table->is_partitioned || table->has_rival_index))
+	{
+		*condition = has_key(table, table->name, table);
+		return zkl_chunk_rows(table->nkeys);
+	}
+	*condition = has_key_by_index(table, table->name, table);
+	return unnest_columns(table->nkeys, visible_array);
 }
 
 /*

@@ -25,14 +25,26 @@
 /* Adds the statement that makes "count" columns of the rows, beginning with "first", the chunk. */
 extern void zkl_chunk_add(const ZklSide *side, const ZklRows *rows, int first, int count);
 
-/* Returns the chunk as an item of FROM. It has the text columns "zk 0" and so on, and ZKL_POSITION. */
+/* Returns a column of the chunk as an array of this type. The planner assumes that it has ten elements. */
+extern char *zkl_chunk_array(int column, const char *type);
+
+/*
+ * Returns the chunk as an item of FROM. It has the text columns "zk 0" and so on, and ZKL_POSITION. The planner
+ * assumes that it has ten rows.
+ */
 extern char *zkl_chunk_rows(int ncolumns);
 
 /*
- * Returns the condition that a row of "table", called "alias", has the key of the chunk's row. The chunk
- * has the columns of "source".
+ * Returns FROM and the further clauses of a subquery that finds, as "t", the row of "table" with the key of the
+ * chunk's row. The chunk has the columns of "source". The subquery needs the neutral settings.
  */
-extern char *zkl_chunk_has_key(const ZklTable *table, const char *alias, const ZklTable *source);
+extern char *zkl_chunk_lookup(const ZklTable *table, const ZklTable *source);
+
+/*
+ * Returns a chunk of keys as an item of FROM, and in "condition" what joins it with the table, which has no
+ * alias. The join reads only the rows with those keys, and needs no planner setting for that.
+ */
+extern char *zkl_chunk_join(const ZklTable *table, char **condition);
 
 /* Returns the text of a column of "t", as a chunk has it. The expression needs the neutral settings. */
 extern char *zkl_chunk_text_of(const ZklColumn *column);

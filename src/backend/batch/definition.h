@@ -29,7 +29,13 @@ typedef struct ZklColumn
 	bool		has_oids;		/* can refer to large objects */
 
 	/* The rest is set only for the columns of the key. */
-	const char *equals;			/* the operator of the index */
+	const char *equals;			/* the operators of the index */
+	const char *at_least;
+	const char *at_most;
+	const char *order;			/* the index's, as it follows the column in
+								 * ORDER BY */
+	const char *operand_type;	/* of those operators */
+	bool		has_array_type; /* there are arrays of that type */
 	const char *collate;		/* the index's COLLATE clause, or "" */
 	const char *equality;		/* is the same for two columns that consider
 								 * the same values equal */
@@ -49,6 +55,10 @@ typedef struct ZklTable
 	List	   *columns;		/* of ZklColumn, the key first */
 	int			nkeys;
 	bool		is_keyless;		/* tableoid and ctid serve as the key */
+	bool		is_partitioned;
+	bool		has_places;		/* the batch can find a row that it has read
+								 * by ctid alone */
+	bool		has_rival_index;	/* on only a part of the key */
 	bool		has_same_key;	/* a destination, as its source */
 	bool		refers_to_itself;
 	bool		has_delete_triggers;

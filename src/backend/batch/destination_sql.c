@@ -104,7 +104,7 @@ build_insert(const ZklSide *destination, const ZklTable *source)
  */
 static const char *const compare_rows =
 "SELECT * "
-"FROM (SELECT " ZKL_POSITION ", (SELECT CASE {cases} ELSE -1 END FROM {table} t WHERE {has_key}) AS differs "
+"FROM (SELECT " ZKL_POSITION ", (SELECT CASE {cases} ELSE -1 END {lookup}) AS differs "
 "  FROM {chunk} "
 "  OFFSET 0) r "
 "WHERE differs IS DISTINCT FROM -1";
@@ -123,8 +123,7 @@ build_compare(const ZklTable *table, const ZklTable *source)
 	}
 	return zkl_fill(compare_rows,
 					"cases", cases->data,
-					"table", table->name,
-					"has_key", zkl_chunk_has_key(table, "t", source),
+					"lookup", zkl_chunk_lookup(table, source),
 					"chunk", zkl_chunk_rows(list_length(source->columns)),
 					NULL);
 }

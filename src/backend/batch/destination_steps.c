@@ -68,6 +68,7 @@ zkl_destination_put(ZklChunk *chunk, bool begins)
 		zkl_present_token(batch, destination);
 	written = zkl_link_add(destination->link, 1, batch->destination_sql.insert);
 	zkl_add_constraint_check(destination);
+	zkl_side_separate(destination);
 	if (destination->table.may_run_triggers)
 		(void) zkl_finish_triggers(destination);
 	zkl_side_select(destination, ZKL_SETTINGS_NEUTRAL);

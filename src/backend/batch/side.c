@@ -51,6 +51,8 @@ static const char *const prepare_transaction =
 SET_LOCAL("zk_batch.zone", CURRENT("TimeZone")) ", "
 SET_LOCAL("zk_batch.path", CURRENT("search_path")) ", "
 SET_LOCAL("zk_batch.seqscan", CURRENT("enable_seqscan")) ", "
+SET_LOCAL("zk_batch.sort", CURRENT("enable_sort")) ", "
+SET_LOCAL("zk_batch.incremental", CURRENT("enable_incremental_sort")) ", "
 SET_LOCAL("zk_batch.dates", CURRENT("DateStyle")) ", "
 SET_LOCAL("zk_batch.intervals", CURRENT("IntervalStyle")) ", "
 SET_LOCAL("zk_batch.digits", CURRENT("extra_float_digits")) ", "
@@ -69,7 +71,9 @@ SET_LOCAL("synchronous_commit", "coalesce(nullif(" CURRENT("synchronous_commit")
 #define OWN_ENVIRONMENT \
 	SET_LOCAL("TimeZone", CURRENT("zk_batch.zone")) ", " \
 	SET_LOCAL("search_path", CURRENT("zk_batch.path")) ", " \
-	SET_LOCAL("enable_seqscan", CURRENT("zk_batch.seqscan"))
+	SET_LOCAL("enable_seqscan", CURRENT("zk_batch.seqscan")) ", " \
+	SET_LOCAL("enable_sort", CURRENT("zk_batch.sort")) ", " \
+	SET_LOCAL("enable_incremental_sort", CURRENT("zk_batch.incremental"))
 
 #define OWN_STYLES \
 	SET_LOCAL("DateStyle", CURRENT("zk_batch.dates")) ", " \
@@ -77,11 +81,16 @@ SET_LOCAL("synchronous_commit", "coalesce(nullif(" CURRENT("synchronous_commit")
 	SET_LOCAL("extra_float_digits", CURRENT("zk_batch.digits")) ", " \
 	SET_LOCAL("bytea_output", CURRENT("zk_batch.bytes"))
 
-/* Without sequential scans, the planner finds each row through its key, whatever the statistics say. */
+/*
+ * Without sequential scans and sorts, the planner finds each row through its key, whatever the statistics say.
+ * No condition or trigger of the user runs under these settings.
+ */
 #define NEUTRAL_ENVIRONMENT \
 	SET_LOCAL("TimeZone", "'UTC'") ", " \
 	SET_LOCAL("search_path", "'pg_catalog, pg_temp'") ", " \
-	SET_LOCAL("enable_seqscan", "'off'")
+	SET_LOCAL("enable_seqscan", "'off'") ", " \
+	SET_LOCAL("enable_sort", "'off'") ", " \
+	SET_LOCAL("enable_incremental_sort", "'off'")
 
 /* These styles lose nothing, and their text has the same meaning under all other styles. */
 #define NEUTRAL_STYLES \
@@ -109,6 +118,13 @@ zkl_side_query(const ZklSide *side, int ncolumns, const char *sql)
 
 	zkl_side_run(side);
 	return rows;
+}
+
+void
+zkl_side_separate(const ZklSide *side)
+{
+	if (side->table.may_run_triggers)
+		zkl_side_run(side);
 }
 
 int

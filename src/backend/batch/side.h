@@ -75,6 +75,12 @@ extern void zkl_side_run(const ZklSide *side);
 /* The same with one more statement. Returns its result. */
 extern ZklRows *zkl_side_query(const ZklSide *side, int ncolumns, const char *sql);
 
+/*
+ * Runs them if the table's statements may run triggers. For a trigger, current_query() has all statements of
+ * its round trip. An audit trigger would store the whole chunk with each row.
+ */
+extern void zkl_side_separate(const ZklSide *side);
+
 /* Connects. Returns the encoding of the side's database. */
 extern int	zkl_side_open(ZklSide *side, const char *connection);
 

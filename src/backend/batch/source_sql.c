@@ -39,6 +39,7 @@ typedef struct Builder
 	const char *all;			/* FROM and WHERE for all matching rows */
 	const char *chunk;			/* the keys, as an item of FROM */
 	const char *match;			/* joins them with the matching rows */
+	const char *condition;		/* the user's, for the rows of a chunk */
 	StringInfo	check_cases;	/* a WHEN clause for each hazard of "check" */
 	StringInfo	take_cases;		/* the same for "take" */
 	bool		takes_whole_rows;	/* one of those needs WHOLE_ROW */
@@ -143,6 +144,26 @@ add_large_object_hazards(Builder *builder)
 	}
 }
 
+/* Returns the WHERE condition for the matching rows in a chunk of places. */
+static char *
+match_places(const Builder *builder)
+{
+	return zkl_fill("{table}.ctid OPERATOR(pg_catalog.=) ANY ({places}) AND {condition}",
+					"table", builder->table,
+					"places", zkl_chunk_array(0, "pg_catalog.tid"),
+					"condition", builder->condition,
+					NULL);
+}
+
+/* Returns a query that counts the rows which "take" should take. */
+static const char *
+count_candidates(const Builder *builder)
+{
+	if (!builder->source->table.has_places)
+		return builder->sql.remaining;
+	return psprintf("SELECT pg_catalog.count(*) FROM %s WHERE %s", builder->table, match_places(builder));
+}
+
 /* Refuses a deletion that takes fewer rows than its snapshot shows. */
 static void
 add_kept_rows_hazard(Builder *builder)
@@ -151,7 +172,7 @@ add_kept_rows_hazard(Builder *builder)
 	ZklHazard  *hazard;
 
 	hazard = make_hazard("has a trigger that prevents the deletion of rows", "Exclude those rows in the condition.");
-	test = zkl_fill(test, "remaining", builder->sql.remaining, NULL);
+	test = zkl_fill(test, "remaining", count_candidates(builder), NULL);
 	appendStringInfoString(builder->take_cases, add_hazard(builder, test, hazard));
 }
 
@@ -162,11 +183,11 @@ add_kept_rows_hazard(Builder *builder)
 static const char *const read_rows =
 "WITH found AS MATERIALIZED ("
 "  SELECT " ZKL_POSITION ", row_number() OVER w AS number, "
-"    sum(({size})::float8) OVER w > {limit} AS is_full, {names} "
+"    sum(({size})::float8) OVER w > {limit} AS is_full, place, {names} "
 "  FROM {chunk}, "
-"    LATERAL (SELECT {columns} FROM {table} t WHERE {has_key} OFFSET 0 {lock}) t "
+"    LATERAL (SELECT {place} AS place, {columns} {lookup} OFFSET 0 {lock}) t "
 "  WINDOW w AS (ROWS UNBOUNDED PRECEDING)) "
-"SELECT " ZKL_POSITION ", is_full, {names} "
+"SELECT " ZKL_POSITION ", is_full, place, {names} "
 "FROM found "
 "LIMIT (SELECT number FROM found WHERE is_full LIMIT 1)";
 
@@ -201,11 +222,11 @@ build_read(const Builder *builder)
 	return zkl_fill(read_rows,
 					"limit", psprintf("%d", CHUNK_BYTES),
 					"names", names->data,
-					"chunk", builder->chunk,
+					"chunk", zkl_chunk_rows(table->nkeys),
 					"size", size->data,
 					"columns", columns->data,
-					"table", table->name,
-					"has_key", zkl_chunk_has_key(table, "t", table),
+					"place", table->has_places ? "t.ctid" : "NULL",
+					"lookup", zkl_chunk_lookup(table, table),
 					"lock", lock,
 					NULL);
 }
@@ -259,34 +280,54 @@ build_check(const Builder *builder)
 					NULL);
 }
 
-/* Returns a verdict about the {rows}, and their positions. */
+/* Returns a verdict about the {rows}, their number, and their list. */
 static const char *const take_rows =
 "WITH " TAKEN " AS ({rows}) "
 "SELECT {verdict}, "
-"  (SELECT pg_catalog.string_agg(" ZKL_POSITION "::pg_catalog.text, ' '::pg_catalog.text) FROM " TAKEN ")";
+"  pg_catalog.count(*), "
+"  pg_catalog.string_agg(\"zk row\"::pg_catalog.text, ' '::pg_catalog.text) "
+"FROM " TAKEN;
+
+/* Returns the statement that selects or deletes the matching rows of a chunk, with these further columns. */
+static char *
+take_matching_rows(const Builder *builder, const char *columns)
+{
+	bool		deletes = zkl_side_uses(builder->source, ZKL_USE_DELETE);
+	const char *match = builder->match;
+	const char *template;
+
+	if (builder->source->table.has_places)
+	{
+		match = match_places(builder);
+		if (deletes)
+			template = "DELETE FROM {table} WHERE {match} RETURNING {table}.ctid AS \"zk row\"{columns}";
+		else
+			template = "SELECT {table}.ctid AS \"zk row\"{columns} FROM {table} WHERE {match}";
+	}
+	else if (deletes)
+		template = "DELETE FROM {table} USING {chunk} WHERE {match} RETURNING " ZKL_POSITION " AS \"zk row\"{columns}";
+	else
+		template = "SELECT " ZKL_POSITION " AS \"zk row\"{columns} FROM {table}, {chunk} WHERE {match}";
+	return zkl_fill(template,
+					"columns", columns,
+					"table", builder->table,
+					"chunk", builder->chunk,
+					"match", match,
+					NULL);
+}
 
 /* Returns the statement "take". */
 static char *
 build_take(const Builder *builder)
 {
-	const char *template = "SELECT {columns} FROM {table}, {chunk} WHERE {match}";
-	const char *columns = ZKL_POSITION;
+	const char *columns = "";
 	const char *verdict = "NULL";
-	const char *rows;
 
-	if (zkl_side_uses(builder->source, ZKL_USE_DELETE))
-		template = "DELETE FROM {table} USING {chunk} WHERE {match} RETURNING {columns}";
 	if (builder->takes_whole_rows)
-		columns = zkl_fill(ZKL_POSITION ", " WHOLE_ROW, "table", builder->table, NULL);
+		columns = zkl_fill(", " WHOLE_ROW, "table", builder->table, NULL);
 	if (builder->take_cases->len > 0)
 		verdict = psprintf("CASE %s END", builder->take_cases->data);
-	rows = zkl_fill(template,
-					"columns", columns,
-					"table", builder->table,
-					"chunk", builder->chunk,
-					"match", builder->match,
-					NULL);
-	return zkl_fill(take_rows, "rows", rows, "verdict", verdict, NULL);
+	return zkl_fill(take_rows, "rows", take_matching_rows(builder, columns), "verdict", verdict, NULL);
 }
 
 bool
@@ -316,12 +357,14 @@ zkl_source_sql(const ZklSide *source, bool copies, const char *condition)
 	const ZklTable *table = &source->table;
 	Builder		builder = {.source = source, .table = table->name};
 	ZklSourceSql *sql = &builder.sql;
+	char	   *join;
 
 	builder.check_cases = makeStringInfo();
 	builder.take_cases = makeStringInfo();
 	builder.all = psprintf("FROM %s WHERE (%s\n)", table->name, condition);
-	builder.chunk = zkl_chunk_rows(table->nkeys);
-	builder.match = psprintf("%s AND %s", zkl_chunk_has_key(table, table->name, table), condition_for_chunk(condition));
+	builder.condition = condition_for_chunk(condition);
+	builder.chunk = zkl_chunk_join(table, &join);
+	builder.match = psprintf("%s AND %s", join, builder.condition);
 
 	sql->list = build_list(&builder);
 	sql->count = psprintf("SELECT pg_catalog.count(*) %s", builder.all);

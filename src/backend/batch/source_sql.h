@@ -22,6 +22,7 @@ enum
 {
 	ZKL_READ_POSITION,			/* of the key in the chunk, from 1 */
 	ZKL_READ_FULL,				/* true if the chunk is cut after this row */
+	ZKL_READ_PLACE,				/* its ctid, if the table has places */
 	ZKL_READ_VALUES				/* the source's columns follow */
 };
 
@@ -29,7 +30,8 @@ enum
 enum
 {
 	ZKL_TAKE_VERDICT,
-	ZKL_TAKE_LIST,				/* the positions of the rows, between spaces */
+	ZKL_TAKE_COUNT,
+	ZKL_TAKE_LIST,				/* their places or positions, between spaces */
 	ZKL_TAKE_COLUMNS
 };
 
@@ -49,8 +51,10 @@ typedef struct ZklSourceSql
 
 	/* For a chunk of keys: */
 	const char *read;			/* neutral; locks the rows, and returns them */
+	const char *remaining;		/* own; counts those that meet the condition */
+
+	/* For a chunk of the places that were read, or else of their keys: */
 	const char *take;			/* own; deletes those that meet the condition */
-	const char *remaining;		/* own; counts those that meet it */
 
 	List	   *hazards;		/* of ZklHazard */
 } ZklSourceSql;

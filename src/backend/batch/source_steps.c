@@ -71,22 +71,46 @@ check_keys(const ZklChunk *chunk)
 			refuse_repeated_key(chunk, row);
 }
 
-/* Keeps only the rows that are in the list of the statement "take". */
+/* Sets the flag of each row whose place is in the list. The parentheses of a place make a match exact. */
 static void
-keep_taken_rows(const ZklChunk *chunk, char *list)
+flag_places(const ZklChunk *chunk, const char *list, bool *is_taken)
 {
-	ZklRows    *rows = chunk->rows;
-	bool	   *is_taken = palloc0(rows->nrows + 1);
+	const ZklRows *rows = chunk->rows;
 
-	while (list != NULL && *list != '\0')
+	for (int row = 0; row < rows->nrows; row++)
+		is_taken[row + 1] = strstr(list, rows->values[row][ZKL_READ_PLACE]) != NULL;
+}
+
+/* Sets the flag of each row whose position is in the list. */
+static void
+flag_positions(const ZklChunk *chunk, char *list, bool *is_taken)
+{
+	while (*list != '\0')
 	{
-		int			position = zkl_read_position(list, rows->nrows, &list);
+		int			position = zkl_read_position(list, chunk->rows->nrows, &list);
 
 		if (is_taken[position])
 			refuse_repeated_key(chunk, position - 1);
 		is_taken[position] = true;
 	}
-	zkl_keep_rows(rows, is_taken, true);
+}
+
+/* Keeps only the rows that the statement "take" has returned. */
+static void
+keep_taken_rows(const ZklChunk *chunk, char **taken)
+{
+	bool		has_places = chunk->batch->source.table.has_places;
+	int			count = pg_strtoint32(taken[ZKL_TAKE_COUNT]);
+	bool	   *is_taken;
+
+	if (has_places && count == chunk->rows->nrows)
+		return;
+	is_taken = palloc0(chunk->rows->nrows + 1);
+	if (count > 0 && has_places)
+		flag_places(chunk, taken[ZKL_TAKE_LIST], is_taken);
+	else if (count > 0)
+		flag_positions(chunk, taken[ZKL_TAKE_LIST], is_taken);
+	zkl_keep_rows(chunk->rows, is_taken, true);
 }
 
 /* Can the deletion of a move reach other rows? */
@@ -135,10 +159,12 @@ add_deletion(ZklChunk *chunk)
 	if (has_effects(source))
 		zkl_effects_begin(source, &chunk->effects);
 	zkl_side_select(source, ZKL_SETTINGS_OWN);
+	zkl_side_separate(source);
 	chunk->taken = zkl_link_add(source->link, ZKL_TAKE_COLUMNS, chunk->batch->source_sql.take);
 
 	/* A deferred constraint must refuse before the destination commits. */
 	zkl_add_constraint_check(source);
+	zkl_side_separate(source);
 	zkl_side_select(source, ZKL_SETTINGS_NEUTRAL);
 	if (has_effects(source))
 		zkl_effects_end(source, &chunk->effects);
@@ -174,7 +200,10 @@ zkl_source_take(ZklChunk *chunk)
 	ZklRows    *version;
 	char	  **taken;
 
-	zkl_chunk_add(source, chunk->rows, ZKL_READ_VALUES, source->table.nkeys);
+	if (source->table.has_places)
+		zkl_chunk_add(source, chunk->rows, ZKL_READ_PLACE, 1);
+	else
+		zkl_chunk_add(source, chunk->rows, ZKL_READ_VALUES, source->table.nkeys);
 	if (batch->request->deletes)
 		version = add_deletion(chunk);
 	else
@@ -186,7 +215,7 @@ zkl_source_take(ZklChunk *chunk)
 	taken = chunk->taken->values[0];
 	zkl_refuse_hazard(source, zkl_hazard_of(&batch->source_sql, taken[ZKL_TAKE_VERDICT]));
 	check_keys(chunk);
-	keep_taken_rows(chunk, taken[ZKL_TAKE_LIST]);
+	keep_taken_rows(chunk, taken);
 	if (has_effects(source))
 		return check_effects(chunk);
 	return ZKL_CHUNK_DONE;

@@ -46,6 +46,8 @@ zkl_table_has_version(const ZklSide *side, const ZklRows *version)
 enum
 {
 	TABLE_NAME,
+	TABLE_IS_PARTITIONED,
+	TABLE_HAS_PLACES,
 	TABLE_REFERS_TO_ITSELF,
 	TABLE_HAS_DELETE_TRIGGERS,
 	TABLE_MAY_RUN_TRIGGERS,
@@ -60,9 +62,15 @@ enum
 /*
  * Returns the facts about the whole table. Only the source of a move needs its publications. In pg_constraint,
  * each partition of a referring table has a row of its own.
+ *
+ * Reading ctid needs a privilege on the whole table. Under a deferrable key, the batch deletes by key anyway,
+ * because that shows a second row with the key.
  */
 static const char *const read_facts =
 "SELECT format('%s.%I', c.relnamespace::regnamespace, c.relname), "
+"  c.relkind = 'p', "
+"  c.relkind = 'r' AND has_table_privilege(c.oid, 'SELECT') "
+"    AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND NOT indimmediate), "
 "  EXISTS (SELECT FROM pg_constraint WHERE conrelid = ANY (family) AND confrelid = ANY (family)), "
 "  " ZKL_HAS_DELETE_TRIGGERS ", "
 "  EXISTS (WITH RECURSIVE reached (oid) AS (SELECT unnest(tree) "
@@ -106,6 +114,8 @@ describe_whole(ZklSide *side)
 				 errmsg("%s was dropped during the batch", side->label)));
 	facts = rows->values[0];
 	table->name = facts[TABLE_NAME];
+	table->is_partitioned = zkl_is_true(facts[TABLE_IS_PARTITIONED]);
+	table->has_places = zkl_is_true(facts[TABLE_HAS_PLACES]);
 	table->refers_to_itself = zkl_is_true(facts[TABLE_REFERS_TO_ITSELF]);
 	table->has_delete_triggers = zkl_is_true(facts[TABLE_HAS_DELETE_TRIGGERS]);
 	table->may_run_triggers = zkl_is_true(facts[TABLE_MAY_RUN_TRIGGERS]);

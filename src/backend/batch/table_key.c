@@ -19,22 +19,36 @@ enum
 {
 	KEY_NAME,
 	KEY_EQUALS,
+	KEY_AT_LEAST,
+	KEY_AT_MOST,
+	KEY_ORDER,
+	KEY_OPERAND_TYPE,
+	KEY_HAS_ARRAY_TYPE,
 	KEY_COLLATE,
 	KEY_EQUALITY,
+	KEY_HAS_RIVAL,
 	KEY_COLUMNS
 };
 
+/* The names of the first columns of the index "r". Partitions can have other numbers for a column. */
+#define INDEX_NAMES(count) \
+	"ARRAY(SELECT b.attname FROM pg_attribute b " \
+	"  WHERE b.attrelid = r.indrelid AND b.attnum = ANY ((r.indkey::smallint[])[0:" count " - 1]))"
+
 /*
  * Chooses a unique index for which {test} is true, if possible one for which {preference} is true too. Both
- * can use "names" and "not_null". Returns a row for each column of that index, with the index's own operator
- * and collation, because the values are unique only under those. Strategy 3 of a B-tree is equality. From
- * PostgreSQL 18 on, a column can be NOT NULL without a check of its existing rows.
+ * can use "names" and "not_null". From PostgreSQL 18 on, NOT NULL can lack a check of the existing rows.
+ *
+ * Returns a row for each column of that index, with the index's own operators and collation, because the values
+ * are unique only under those. "ops" has the operators <, <=, =, >= and >. In indoption, 1 is DESC and 2 is NULLS
+ * FIRST. A rival is an index that has this column, but does not begin with the whole key.
  */
 static const char *const read_key =
 "WITH chosen AS ("
-"  SELECT i.* "
+"  SELECT i.*, key_names "
 "  FROM pg_index i, "
 "    LATERAL (SELECT array_agg(" ZKL_COLUMN_NAME ") AS names, "
+"        array_agg(attname) AS key_names, "
 "        bool_and(attnotnull AND NOT EXISTS (SELECT FROM pg_constraint "
 "          WHERE conrelid = attrelid AND contype = 'n' AND attnum = ANY (conkey) AND NOT convalidated)) AS not_null "
 "      FROM pg_attribute "
@@ -47,16 +61,29 @@ static const char *const read_key =
 "  ORDER BY {preference} DESC, indnkeyatts, names "
 "  LIMIT 1) "
 "SELECT " ZKL_COLUMN_NAME ", "
-"  format('OPERATOR(%s.%s)', oprnamespace::regnamespace, oprname), "
+"  ops[3], "
+"  ops[4], "
+"  ops[2], "
+"  format('USING %s NULLS %s', CASE indoption[n] & 1 WHEN 0 THEN ops[1] ELSE ops[5] END, "
+"    CASE indoption[n] & 2 WHEN 0 THEN 'LAST' ELSE 'FIRST' END), "
+"  CASE WHEN y.typtype <> 'p' THEN format_type(y.oid, -1) END, "
+"  y.typarray <> 0 OR y.oid = 'anyenum'::regtype, "
 "  coalesce(' COLLATE ' || nullif(indcollation[n], 0)::regcollation, ''), "
 "  concat((SELECT opfname FROM pg_opfamily WHERE oid = opcfamily), "
-"    (SELECT collname FROM pg_collation WHERE oid = indcollation[n] AND NOT collisdeterministic)) "
+"    (SELECT collname FROM pg_collation WHERE oid = indcollation[n] AND NOT collisdeterministic)), "
+"  EXISTS (SELECT FROM " ZKL_TABLE_AND_FAMILY ", pg_index r "
+"    WHERE r.indrelid = ANY (tree) "
+"    AND a.attname = ANY (" INDEX_NAMES("r.indnkeyatts") ") "
+"    AND NOT " INDEX_NAMES("chosen.indnkeyatts") " @> chosen.key_names) "
 "FROM chosen "
 "CROSS JOIN generate_series(0, indnkeyatts - 1) n "
-"JOIN pg_attribute ON (attrelid, attnum) = (indrelid, indkey[n]) "
+"JOIN pg_attribute a ON (attrelid, attnum) = (indrelid, indkey[n]) "
 "JOIN pg_opclass c ON c.oid = indclass[n] "
-"JOIN pg_amop ON (amopfamily, amoplefttype, amoprighttype, amopstrategy) = (opcfamily, opcintype, opcintype, 3) "
-"JOIN pg_operator o ON o.oid = amopopr "
+"JOIN pg_type y ON y.oid = opcintype, "
+"  LATERAL (SELECT array_agg(format('OPERATOR(%s.%s)', oprnamespace::regnamespace, oprname) ORDER BY amopstrategy) "
+"    FROM pg_amop "
+"    JOIN pg_operator o ON o.oid = amopopr "
+"    WHERE (amopfamily, amoplefttype, amoprighttype) = (opcfamily, opcintype, opcintype)) s (ops) "
 "ORDER BY n";
 
 /* Runs that query, and moves the columns of its index to the front. Without an index, nkeys remains 0. */
@@ -79,8 +106,17 @@ choose_key(ZklSide *side, const char *test, const char *preference)
 					 errmsg("%s was altered during the batch", side->label)));
 		column = zkl_column_at(table, position);
 		column->equals = facts[KEY_EQUALS];
+		column->at_least = facts[KEY_AT_LEAST];
+		column->at_most = facts[KEY_AT_MOST];
+		column->order = facts[KEY_ORDER];
+		column->operand_type = facts[KEY_OPERAND_TYPE];
+		if (column->operand_type == NULL)
+			column->operand_type = column->type;
+		column->has_array_type = zkl_is_true(facts[KEY_HAS_ARRAY_TYPE]);
 		column->collate = facts[KEY_COLLATE];
 		column->equality = facts[KEY_EQUALITY];
+		if (zkl_is_true(facts[KEY_HAS_RIVAL]))
+			table->has_rival_index = rows->nrows > 1;
 		table->columns = list_delete_nth_cell(table->columns, position);
 		table->columns = list_insert_nth(table->columns, row, column);
 	}
@@ -96,6 +132,7 @@ system_column(const char *name, const char *type)
 	column->name = name;
 	column->type = type;
 	column->equals = "OPERATOR(pg_catalog.=)";
+	column->operand_type = type;
 	column->collate = "";
 	return column;
 }
