@@ -23,15 +23,18 @@
  */
 #include "postgres.h"
 
+#include "utils/memutils.h"
+
 #include "backend/batch/chunk.h"
 #include "backend/batch/destination_steps.h"
+#include "backend/batch/explain.h"
 #include "backend/batch/source_steps.h"
 
 /* Commits the source's transaction if the chunk is done, and otherwise rolls it back. */
 static void
 end_source(const ZklChunk *chunk, ZklChunkOutcome outcome)
 {
-	if (outcome == ZKL_CHUNK_DONE)
+	if (outcome == ZKL_CHUNK_DONE && chunk->mode == ZKL_CHUNK_COMMIT)
 		zkl_side_commit(&chunk->batch->source);
 	else
 		zkl_side_rollback(&chunk->batch->source);
@@ -41,7 +44,7 @@ end_source(const ZklChunk *chunk, ZklChunkOutcome outcome)
 static void
 end_destination(const ZklChunk *chunk, ZklChunkOutcome outcome)
 {
-	if (outcome == ZKL_CHUNK_DONE)
+	if (outcome == ZKL_CHUNK_DONE && chunk->mode == ZKL_CHUNK_COMMIT)
 		zkl_destination_commit(chunk->batch);
 	else
 		zkl_side_rollback(&chunk->batch->destination);
@@ -83,11 +86,11 @@ copy_rows(ZklChunk *chunk)
 	{
 		outcome = zkl_destination_put(chunk, true);
 		end_destination(chunk, outcome);
+		counts->refused = taken - chunk->rows->nrows;
 	}
 
 	counts->done = Min(chunk->written, chunk->rows->nrows);
 	counts->present = chunk->rows->nrows - counts->done;
-	counts->refused = taken - chunk->rows->nrows;
 	return outcome;
 }
 
@@ -96,7 +99,6 @@ static ZklChunkOutcome
 take_steps(ZklChunk *chunk)
 {
 	const ZklBatchRequest *request = chunk->batch->request;
-	const ZklSide *source = &chunk->batch->source;
 	ZklChunkOutcome outcome;
 	int			found;
 
@@ -106,7 +108,7 @@ take_steps(ZklChunk *chunk)
 	if (outcome != ZKL_CHUNK_DONE)
 	{
 		if (request->deletes)
-			zkl_side_rollback(source);
+			end_source(chunk, outcome);
 		return outcome;
 	}
 	zkl_source_count_others(chunk, found);
@@ -115,7 +117,7 @@ take_steps(ZklChunk *chunk)
 		return copy_rows(chunk);
 	if (!request->copies || chunk->rows->nrows == 0)
 	{
-		zkl_side_commit(source);
+		end_source(chunk, ZKL_CHUNK_DONE);
 		chunk->counts.done = chunk->rows->nrows;
 		return ZKL_CHUNK_DONE;
 	}
@@ -134,13 +136,75 @@ add_counts(ZklBatchCounts *total, const ZklBatchCounts *counts)
 	total->refused += counts->refused;
 }
 
-ZklChunkOutcome
-zkl_chunk_run(ZklBatch *batch, ZklRows *keys)
+/*
+ * Returns the outcome for an error of a chunk, or "done" if the error must end the call. An error without a
+ * side is one of the batch's own refusals.
+ */
+static ZklChunkOutcome
+classify(int sqlerrcode)
 {
-	ZklChunk	chunk = {.batch = batch, .keys = keys};
-	ZklChunkOutcome outcome = take_steps(&chunk);
+	const ZklSide *side = zkl_side_at_fault;
 
-	if (outcome != ZKL_CHUNK_ALTERED)
+	if (side == NULL && sqlerrcode == ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE)
+		return ZKL_CHUNK_REFUSED;
+	if (side == NULL && sqlerrcode == ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION)
+		return ZKL_CHUNK_BAD_ROW;
+	if (side == NULL || side->link->running == ZKL_TASK_CONTROL)
+		return ZKL_CHUNK_DONE;
+	if (zkl_is_data_error(sqlerrcode))
+		return ZKL_CHUNK_BAD_ROW;
+	if (side->link->running == ZKL_TASK_DELETION &&
+		(sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE || sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED))
+		return ZKL_CHUNK_BLOCKED;
+	return ZKL_CHUNK_DONE;
+}
+
+/* For PG_CATCH. Returns the completed error, in a new memory context below "parent". */
+static ErrorData *
+take_error(const ZklBatch *batch, MemoryContext parent)
+{
+	ErrorData  *error;
+
+	MemoryContextSwitchTo(AllocSetContextCreate(parent, "zklock batch error", ALLOCSET_SMALL_SIZES));
+	error = CopyErrorData();
+	FlushErrorState();
+	zkl_explain_side(batch, error);
+	zkl_side_at_fault = NULL;
+	return error;
+}
+
+ZklChunkResult
+zkl_chunk_run(ZklBatch *batch, ZklRows *keys, ZklChunkMode mode)
+{
+	MemoryContext caller = CurrentMemoryContext;
+	MemoryContext for_rows = AllocSetContextCreate(caller, "zklock batch rows", ALLOCSET_DEFAULT_SIZES);
+	ZklChunk	chunk = {.batch = batch, .mode = mode, .keys = keys};
+	volatile ZklChunkResult result = {0};
+
+	MemoryContextSwitchTo(for_rows);
+	PG_TRY();
+	{
+		result.outcome = take_steps(&chunk);
+	}
+	PG_CATCH();
+	{
+		result.outcome = classify(geterrcode());
+		if (result.outcome == ZKL_CHUNK_DONE)
+			PG_RE_THROW();
+		result.error = take_error(batch, caller);
+	}
+	PG_END_TRY();
+
+	MemoryContextSwitchTo(for_rows);
+	if (result.error != NULL)
+	{
+		zkl_side_abort(&batch->source);
+		if (batch->request->copies)
+			zkl_side_abort(&batch->destination);
+	}
+	else if (result.outcome != ZKL_CHUNK_ALTERED && mode == ZKL_CHUNK_COMMIT)
 		add_counts(&batch->counts, &chunk.counts);
-	return outcome;
+	MemoryContextSwitchTo(caller);
+	MemoryContextDelete(for_rows);
+	return result;
 }

@@ -12,10 +12,18 @@
 
 #include "backend/batch/chunk_state.h"
 
+typedef struct ZklChunkResult
+{
+	ZklChunkOutcome outcome;
+	ErrorData  *error;			/* or NULL. It has a memory context of its
+								 * own, below the caller's */
+} ZklChunkResult;
+
 /*
- * Processes the rows with these keys, and adds them to the counts unless a table was altered. Reduces
- * keys->nrows if fewer rows fit into a chunk. No transaction may be open.
+ * Processes the rows with these keys. Reduces keys->nrows if fewer rows fit into a chunk. The rows are added
+ * to the counts if the outcome is "done" or "differs", unless this is a probe. An error that no outcome stands
+ * for is thrown. Otherwise no transaction is open afterwards.
  */
-extern ZklChunkOutcome zkl_chunk_run(ZklBatch *batch, ZklRows *keys);
+extern ZklChunkResult zkl_chunk_run(ZklBatch *batch, ZklRows *keys, ZklChunkMode mode);
 
 #endif							/* ZKL_BATCH_CHUNK_H */

@@ -17,12 +17,25 @@ typedef enum ZklChunkOutcome
 {
 	ZKL_CHUNK_DONE,
 	ZKL_CHUNK_DIFFERS,			/* a copy differs */
-	ZKL_CHUNK_ALTERED			/* the tables must be described again */
+	ZKL_CHUNK_ALTERED,			/* the tables must be described again */
+
+	/* These have an error. */
+	ZKL_CHUNK_BAD_ROW,			/* the data of a row has caused it */
+	ZKL_CHUNK_BLOCKED,			/* the deletion has waited for a lock */
+	ZKL_CHUNK_REFUSED			/* the deletion would do more or less than it
+								 * may */
 } ZklChunkOutcome;
+
+typedef enum ZklChunkMode
+{
+	ZKL_CHUNK_COMMIT,
+	ZKL_CHUNK_PROBE				/* roll back, and count nothing */
+} ZklChunkMode;
 
 typedef struct ZklChunk
 {
 	ZklBatch   *batch;
+	ZklChunkMode mode;
 	ZklRows    *keys;
 	ZklRows    *rows;			/* of "read"; each step removes those that it
 								 * has no use for */
@@ -31,6 +44,15 @@ typedef struct ZklChunk
 	int			written;		/* by the last insertion */
 	ZklBatchCounts counts;
 } ZklChunk;
+
+/* Is this an error that the data of a row can cause? */
+static inline bool
+zkl_is_data_error(int sqlerrcode)
+{
+	int			category = ERRCODE_TO_CATEGORY(sqlerrcode);
+
+	return category == ERRCODE_DATA_EXCEPTION || category == ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION;
+}
 
 /* Presents the call's token in the side's transaction. */
 extern void zkl_present_token(const ZklBatch *batch, const ZklSide *side);

@@ -64,6 +64,7 @@ typedef struct ZklTable
 	bool		has_delete_triggers;
 	bool		may_run_triggers;	/* its own, or those to which a deletion
 									 * cascades */
+	int			deadlock_timeout;	/* of the server, in milliseconds */
 	bool		has_counts;		/* track_counts is on */
 	List	   *referrers;		/* of ZklReferrer */
 

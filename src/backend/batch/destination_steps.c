@@ -81,7 +81,7 @@ zkl_destination_put(ZklChunk *chunk, bool begins)
 	chunk->written = (int) zkl_only_number(written);
 	if (different->nrows == 0)
 		return ZKL_CHUNK_DONE;
-	if (batch->difference == NULL)
+	if (batch->counts.refused == 0 && chunk->counts.refused == 0 && chunk->mode == ZKL_CHUNK_COMMIT)
 		note_difference(chunk, different->values[0]);
 	for (int row = 0; row < different->nrows; row++)
 		differs[zkl_read_position(different->values[row][ZKL_COMPARE_POSITION], chunk->rows->nrows, NULL)] = true;

@@ -6,7 +6,7 @@
  * The batch lists the keys of the rows that meet the condition, once. A condition such as "the oldest
  * day" therefore keeps its meaning, and a steady writer cannot keep the batch running. It then processes
  * those keys in chunks; chunk.c has the steps. If a chunk finds that a table was altered, the batch reads
- * and checks the definitions again, and repeats the chunk.
+ * and checks the definitions again, and repeats the chunk. bad_rows.c deals with a chunk that fails.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -17,12 +17,11 @@
 #include "miscadmin.h"
 #include "utils/memutils.h"
 
-#include "backend/batch/chunk.h"
+#include "backend/batch/bad_rows.h"
 #include "backend/batch/driver.h"
 #include "backend/batch/explain.h"
 #include "backend/batch/prepare.h"
 #include "backend/batch/step_timer.h"
-#include "backend/latch.h"
 #include "common/clock.h"
 
 #define PROGRESS_PERIOD		ZKL_MS(10000)
@@ -86,24 +85,13 @@ list_rows(ZklBatch *batch)
 	zkl_side_commit(source);
 }
 
-/* Sleeps between two chunks. */
-static void
-delay(int64 microseconds)
-{
-	static uint32 wait_event = 0;
-	ZklTime		end = zkl_now() + microseconds;
-
-	zkl_step_begin_unlimited();
-	while (zkl_now() < end)
-		zkl_sleep((end - zkl_now()) / 1000, &wait_event, "ZklockBatchDelay");
-}
-
 /* Describes the tables again after a chunk was tried this often. The listed keys must still be valid. */
 static void
 describe_again(ZklBatch *batch, int tries)
 {
 	const char *list = batch->source_sql.list;
 
+	zkl_step_begin();
 	zkl_batch_describe(batch);
 	if (tries == MAX_TRIES || strcmp(list, batch->source_sql.list) != 0)
 		ereport(ERROR,
@@ -114,19 +102,20 @@ describe_again(ZklBatch *batch, int tries)
 
 /* Processes a chunk of the first keys, and returns their number. */
 static int
-run_next_chunk(ZklBatch *batch, const ZklRows *keys)
+run_next_chunk(ZklBatch *batch, ZklRows keys)
 {
-	for (int tries = 1;; tries++)
-	{
-		ZklRows		first = *keys;
+	int			settled = 0;
 
-		first.nrows = Min(keys->nrows, batch->request->chunk_rows);
-		zkl_step_begin();
-		if (zkl_chunk_run(batch, &first) != ZKL_CHUNK_ALTERED)
-			return first.nrows;
-		describe_again(batch, tries);
-		delay(batch->request->chunk_delay);
+	keys.nrows = Min(keys.nrows, batch->request->chunk_rows);
+	for (int tries = 1; settled == 0; tries++)
+	{
+		bool		is_altered;
+
+		settled = zkl_settle_chunk(batch, keys, &is_altered);
+		if (is_altered)
+			describe_again(batch, tries);
 	}
+	return settled;
 }
 
 /* Processes all listed keys. */
@@ -157,9 +146,9 @@ run_chunks(ZklBatch *batch)
 			next_report = zkl_now() + PROGRESS_PERIOD;
 		}
 		if (!is_first)
-			delay(batch->request->chunk_delay);
+			zkl_step_sleep(batch->request->chunk_delay);
 
-		count = run_next_chunk(batch, &keys);
+		count = run_next_chunk(batch, keys);
 		keys.values += count;
 		keys.nrows -= count;
 		MemoryContextReset(for_chunk);
@@ -180,6 +169,7 @@ run_batch(ZklBatch *batch)
 	list_rows(batch);
 	if (!batch->request->dry_run)
 		run_chunks(batch);
+	zkl_refuse_blocked_end(batch);
 	zkl_explain_result(batch);
 }
 
@@ -203,9 +193,9 @@ cancel_context(void *arg)
 		errcontext("%s", zkl_side_at_fault->label);
 }
 
-/* For PG_CATCH. Cleans up, and throws the completed error again. */
+/* For PG_CATCH. Cleans up, and throws the completed error again. "exits" is the session's exit_on_error. */
 static void
-fail(ZklBatch *batch)
+fail(ZklBatch *batch, bool exits)
 {
 	ErrorData  *error;
 	bool		expired;
@@ -213,6 +203,7 @@ fail(ZklBatch *batch)
 	MemoryContextSwitchTo(batch->context);
 	error = CopyErrorData();
 	FlushErrorState();
+	ExitOnAnyError = exits;
 	expired = clean_up(batch);
 
 	/*
@@ -223,6 +214,10 @@ fail(ZklBatch *batch)
 		error->sqlerrcode == ERRCODE_CONNECTION_FAILURE)
 		CHECK_FOR_INTERRUPTS();
 	zkl_explain_error(batch, error, expired);
+
+	/* ReThrowError() would not make the error FATAL. */
+	if (exits)
+		ThrowErrorData(error);
 	ReThrowError(error);
 }
 
@@ -231,19 +226,22 @@ zkl_batch_run(const ZklBatchRequest *request)
 {
 	ZklBatch   *batch = zkl_batch_create(request);
 	ErrorContextCallback context = {.previous = error_context_stack, .callback = cancel_context};
+	bool		exits = ExitOnAnyError;
 
 	zkl_side_at_fault = NULL;
 	error_context_stack = &context;
 	zkl_step_timer_start();
+	ExitOnAnyError = false;
 	PG_TRY();
 	{
 		run_batch(batch);
 	}
 	PG_CATCH();
 	{
-		fail(batch);
+		fail(batch, exits);
 	}
 	PG_END_TRY();
+	ExitOnAnyError = exits;
 	(void) clean_up(batch);
 	error_context_stack = context.previous;
 }

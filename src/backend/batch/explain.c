@@ -9,6 +9,7 @@
  */
 #include "postgres.h"
 
+#include "backend/batch/bad_rows.h"
 #include "backend/batch/explain.h"
 #include "backend/batch/step_timer.h"
 #include "common/encoding.h"
@@ -101,6 +102,21 @@ report_difference(const ZklBatch *batch, int level)
 			 errhint("%s", hint_for_difference(batch))));
 }
 
+/* Raises the error of the first bad row. Its message gets the key and the count, because zk_jobs keeps only that. */
+static void
+report_bad_rows(const ZklBatch *batch)
+{
+	ErrorData  *error = batch->bad.error;
+	int64		left = batch->counts.bad + batch->counts.refused;
+	const char *limit = "";
+
+	if (batch->bad.is_limited)
+		limit = psprintf("; after %d such rows, each failing chunk was left whole", ZKL_MAX_BAD_ROWS);
+	error->message = psprintf("%s (left %lld %s, the first with %s%s)",
+							  error->message, (long long) left, rows_word(left), batch->bad.key, limit);
+	ReThrowError(error);
+}
+
 void
 zkl_explain_result(const ZklBatch *batch)
 {
@@ -121,7 +137,9 @@ zkl_explain_result(const ZklBatch *batch)
 				 errdetail("They were updated or deleted during the call, or the table was rewritten."),
 				 errhint("The next batch takes the rows that still meet its condition.")));
 	if (counts->refused > 0)
-		report_difference(batch, ERROR);
+		report_difference(batch, counts->bad > 0 ? WARNING : ERROR);
+	if (counts->bad > 0)
+		report_bad_rows(batch);
 }
 
 /* Returns the usual remedy for an error of the source's own statements, or NULL. */
@@ -163,18 +181,26 @@ show(const char *text)
 
 /* The side becomes a part of the message, because zk_jobs keeps only that part of an error. */
 void
+zkl_explain_side(const ZklBatch *batch, ErrorData *error)
+{
+	const ZklSide *side = zkl_side_at_fault;
+
+	if (side == NULL || error->sqlerrcode == ERRCODE_QUERY_CANCELED)
+		return;
+	error->message = psprintf("%s: %s", side->label, error->message);
+	if (error->hint == NULL && side == &batch->source && batch->source_sql.list != NULL)
+		error->hint = hint_for_source(error->sqlerrcode);
+}
+
+void
 zkl_explain_error(const ZklBatch *batch, ErrorData *error, bool expired)
 {
 	const ZklSide *side = zkl_side_at_fault;
 
 	if (expired)
 		explain_expiry(side != NULL ? side : &batch->source, error);
-	else if (side != NULL && error->sqlerrcode != ERRCODE_QUERY_CANCELED)
-	{
-		error->message = psprintf("%s: %s", side->label, error->message);
-		if (error->hint == NULL && side == &batch->source && batch->source_sql.list != NULL)
-			error->hint = hint_for_source(error->sqlerrcode);
-	}
+	else
+		zkl_explain_side(batch, error);
 	if (batch->encoding != GetDatabaseEncoding())
 	{
 		error->message = show(error->message);

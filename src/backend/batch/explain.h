@@ -15,8 +15,11 @@
 /* Reports in a NOTICE how many rows are done so far. */
 extern void zkl_explain_progress(const ZklBatch *batch);
 
-/* Reports the result of the call. Raises an error if it has refused rows. */
+/* Reports the result of the call. Raises an error if it has left bad rows, or rows whose copies differ. */
 extern void zkl_explain_result(const ZklBatch *batch);
+
+/* Adds the side at fault to an error, and a remedy if one is known. */
+extern void zkl_explain_side(const ZklBatch *batch, ErrorData *error);
 
 /* Completes an error that ends the call. With "expired", the step timer has caused it. */
 extern void zkl_explain_error(const ZklBatch *batch, ErrorData *error, bool expired);

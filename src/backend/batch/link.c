@@ -15,6 +15,7 @@
 
 #include <sys/socket.h>
 
+#include "access/xact.h"
 #include "catalog/pg_type.h"
 #include "commands/extension.h"
 #include "executor/executor.h"
@@ -28,6 +29,7 @@
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
+#include "utils/resowner.h"
 #include "utils/snapmgr.h"
 #include "utils/tuplestore.h"
 #include "utils/wait_event.h"
@@ -43,6 +45,7 @@
 typedef struct Statement
 {
 	const char *sql;
+	ZklTask		task;
 	ZklRows		rows;
 } Statement;
 
@@ -195,9 +198,17 @@ zkl_link_add(ZklLink *link, int ncolumns, const char *sql)
 	Statement  *statement = palloc0(sizeof(Statement));
 
 	statement->sql = sql;
+	statement->task = link->task;
 	statement->rows.ncolumns = ncolumns;
 	link->statements = lappend(link->statements, statement);
 	return &statement->rows;
+}
+
+void
+zkl_link_add_control(ZklLink *link, int ncolumns, const char *sql)
+{
+	(void) zkl_link_add(link, ncolumns, sql);
+	((Statement *) llast(link->statements))->task = ZKL_TASK_CONTROL;
 }
 
 void
@@ -233,6 +244,41 @@ run_here(Statement *statement)
 			rows->values[row][column] = SPI_getvalue(tuple, SPI_tuptable->tupdesc, column + 1);
 	}
 	SPI_freetuptable(SPI_tuptable);
+}
+
+/* Runs the statements in this database. After an error, the subtransaction has freed what they were using. */
+static void
+run_all_here(ZklLink *link, const List *statements)
+{
+	MemoryContext caller = CurrentMemoryContext;
+	ResourceOwner owner = CurrentResourceOwner;
+	ErrorData  *volatile error = NULL;
+
+	BeginInternalSubTransaction(NULL);
+	MemoryContextSwitchTo(caller);
+	PG_TRY();
+	{
+		for (int i = 0; i < list_length(statements); i++)
+		{
+			Statement  *statement = list_nth(statements, i);
+
+			link->running = statement->task;
+			run_here(statement);
+		}
+		ReleaseCurrentSubTransaction();
+	}
+	PG_CATCH();
+	{
+		MemoryContextSwitchTo(caller);
+		error = CopyErrorData();
+		FlushErrorState();
+		RollbackAndReleaseCurrentSubTransaction();
+	}
+	PG_END_TRY();
+	MemoryContextSwitchTo(caller);
+	CurrentResourceOwner = owner;
+	if (error != NULL)
+		ReThrowError(error);
 }
 
 /* Waits until the next result has arrived. If the socket is unknown, it polls. */
@@ -307,12 +353,11 @@ receive(const ZklLink *link, ZklRows *rows)
 	tuplestore_end(set.setResult);
 }
 
-/* Runs the statements in the other database, with one round trip. */
+/* Sends the statements to the other database, as one query. */
 static void
-run_there(ZklLink *link, const List *statements)
+send_there(ZklLink *link, const List *statements)
 {
 	StringInfoData sql;
-	ZklRows		end = {0};
 	ListCell   *cell;
 	bool		sent;
 
@@ -330,36 +375,59 @@ run_there(ZklLink *link, const List *statements)
 		ereport(ERROR,
 				(errcode(ERRCODE_CONNECTION_FAILURE),
 				 errmsg_internal("%s", TextDatumGetCString(call_dblink(ERROR_MESSAGE, link, NULL, NULL)))));
-	foreach(cell, statements)
-	{
-		receive(link, &((Statement *) lfirst(cell))->rows);
-	}
+}
+
+/* Reads the end of the results. The other server sends none after an error. */
+static void
+receive_end(ZklLink *link)
+{
+	ZklRows		end = {0};
+
+	link->sent = NIL;
 	receive(link, &end);
 	link->busy = false;
 }
 
 void
-zkl_link_run(ZklLink *link)
+zkl_link_send(ZklLink *link)
 {
 	List	   *statements = link->statements;
-	ListCell   *cell;
 
-	link->statements = NIL;
-	zkl_guard_check();
-	if (link->server != NULL && statements != NIL)
-	{
-		run_there(link, statements);
+	if (statements == NIL)
 		return;
-	}
-	foreach(cell, statements)
+	link->statements = NIL;
+	link->running = ZKL_TASK_CONTROL;
+	zkl_guard_check();
+	if (link->server == NULL)
+		run_all_here(link, statements);
+	else
 	{
-		run_here(lfirst(cell));
+		send_there(link, statements);
+		link->sent = statements;
 	}
+}
+
+void
+zkl_link_run(ZklLink *link)
+{
+	zkl_link_send(link);
+	for (int i = 0; i < list_length(link->sent); i++)
+	{
+		Statement  *statement = list_nth(link->sent, i);
+
+		link->running = statement->task;
+		receive(link, &statement->rows);
+	}
+	if (link->busy)
+		receive_end(link);
+	link->running = ZKL_TASK_CONTROL;
 }
 
 void
 zkl_link_begin(ZklLink *link, const char *isolation)
 {
+	link->in_transaction = true;
+	link->task = ZKL_TASK_ROWS;
 	if (link->server != NULL)
 		(void) zkl_link_add(link, 0, psprintf("BEGIN ISOLATION LEVEL %s", isolation));
 	else
@@ -371,7 +439,8 @@ zkl_link_end_reading(ZklLink *link)
 {
 	if (link->server != NULL)
 	{
-		(void) zkl_link_add(link, 0, "COMMIT");
+		zkl_link_add_control(link, 0, "COMMIT");
+		link->in_transaction = false;
 		return;
 	}
 	zkl_link_run(link);
@@ -382,13 +451,29 @@ void
 zkl_link_rollback(ZklLink *link)
 {
 	Assert(link->statements == NIL);
+	link->in_transaction = false;
 	if (link->server == NULL)
 	{
 		SPI_rollback();
 		return;
 	}
-	(void) zkl_link_add(link, 0, "ROLLBACK");
+	zkl_link_add_control(link, 0, "ROLLBACK");
 	zkl_link_run(link);
+}
+
+void
+zkl_link_abort(ZklLink *link)
+{
+	bool		has_failed = link->busy;
+
+	link->statements = NIL;
+	link->running = ZKL_TASK_CONTROL;
+	if (has_failed)
+		receive_end(link);
+
+	/* The error can have kept a COMMIT of the same round trip from running. */
+	if (link->in_transaction || has_failed)
+		zkl_link_rollback(link);
 }
 
 void
@@ -397,9 +482,10 @@ zkl_link_commit(ZklLink *link)
 	XLogRecPtr	before;
 
 	Assert(link->statements == NIL);
+	link->in_transaction = false;
 	if (link->server != NULL)
 	{
-		(void) zkl_link_add(link, 0, "COMMIT");
+		zkl_link_add_control(link, 0, "COMMIT");
 		zkl_link_run(link);
 		return;
 	}

@@ -46,13 +46,25 @@ zkl_only_number(const ZklRows *rows)
 /* Makes room for that many rows, whose values are null. */
 extern void zkl_allocate_rows(ZklRows *rows, int64 nrows);
 
+/* What a statement is for. That decides whether a batch can go on after its error. */
+typedef enum ZklTask
+{
+	ZKL_TASK_CONTROL,			/* presents the token, or ends a transaction */
+	ZKL_TASK_ROWS,				/* reads or writes rows */
+	ZKL_TASK_DELETION			/* the same, with short waits for locks */
+} ZklTask;
+
 typedef struct ZklLink
 {
 	const char *server;			/* foreign server; NULL for this database */
 	const char *connection;		/* dblink's name for it, while it is open */
 	int			socket;			/* of that connection, or -1 if unknown */
 	bool		busy;			/* an answer is outstanding */
+	bool		in_transaction;
 	List	   *statements;		/* not sent yet */
+	List	   *sent;			/* whose results are not read yet */
+	ZklTask		task;			/* of the statements that are added next */
+	ZklTask		running;		/* of the statement that runs, or has failed */
 } ZklLink;
 
 /* Raises an error unless dblink is installed and can connect to this foreign server. */
@@ -70,8 +82,14 @@ extern void zkl_link_close(ZklLink *link);
  */
 extern ZklRows *zkl_link_add(ZklLink *link, int ncolumns, const char *sql);
 
+/* The same for a statement of the task "control". */
+extern void zkl_link_add_control(ZklLink *link, int ncolumns, const char *sql);
+
 /* Runs the added statements. A local link needs a nonatomic SPI connection. */
 extern void zkl_link_run(ZklLink *link);
+
+/* Starts them, without waiting for another server. zkl_link_run() must follow before a statement is added. */
+extern void zkl_link_send(ZklLink *link);
 
 /* Begins a transaction of this isolation level with the next statement. */
 extern void zkl_link_begin(ZklLink *link, const char *isolation);
@@ -88,5 +106,8 @@ extern void zkl_link_end_reading(ZklLink *link);
  */
 extern void zkl_link_commit(ZklLink *link);
 extern void zkl_link_rollback(ZklLink *link);
+
+/* After a caught error, drops the outstanding statements, and rolls back if a transaction is open. */
+extern void zkl_link_abort(ZklLink *link);
 
 #endif							/* ZKL_BATCH_LINK_H */

@@ -20,19 +20,24 @@
 
 #define LOCK_TIMEOUT	"10s"
 
+/* The longest wait of a deletion for a lock. */
+#define DELETION_TIMEOUT_MS	100
+
 #define SET_LOCAL(name, value)	"pg_catalog.set_config('" name "', " value ", true)"
 #define CURRENT(name)			"pg_catalog.current_setting('" name "')"
 
 const ZklSide *zkl_side_at_fault = NULL;
 
 /*
- * Prepares a new connection. The other server must not end it while it waits for the other side. Behind a
- * pooler, these settings reach other clients, so they change only where that is needed.
+ * Prepares a new connection. The other server must not end it while it waits for the other side, or after
+ * an error. Behind a pooler, these settings reach other clients, so they change only where that is needed.
  */
 static const char *const prepare_connection =
 "SELECT "
 "  CASE WHEN pg_catalog.current_setting('idle_session_timeout', true) OPERATOR(pg_catalog.<>) '0' "
 "    THEN pg_catalog.set_config('idle_session_timeout', '0', false) END, "
+"  CASE WHEN " CURRENT("exit_on_error") "::pg_catalog.bool "
+"    THEN pg_catalog.set_config('exit_on_error', 'off', false) END, "
 "  CASE WHEN " CURRENT("application_name") " OPERATOR(pg_catalog.=) '' "
 "    THEN pg_catalog.set_config('application_name', 'zklock batch', false) END";
 
@@ -137,7 +142,7 @@ zkl_side_open(ZklSide *side, const char *connection)
 		return GetDatabaseEncoding();
 	zkl_side_at_fault = side;
 	zkl_link_open(side->link, connection);
-	(void) zkl_link_add(side->link, 2, prepare_connection);
+	(void) zkl_link_add(side->link, 3, prepare_connection);
 	checks_client = zkl_link_add(side->link, 1, can_check_client);
 	encoding = zkl_side_query(side, 1, "SHOW server_encoding");
 	side->checks_client = zkl_is_true(zkl_only_value(checks_client));
@@ -208,19 +213,46 @@ zkl_side_rollback(const ZklSide *side)
 	zkl_side_at_fault = NULL;
 }
 
+void
+zkl_side_abort(const ZklSide *side)
+{
+	zkl_side_at_fault = side;
+	zkl_link_abort(side->link);
+	zkl_side_at_fault = NULL;
+}
+
+/*
+ * Returns how long a deletion may wait for a lock, in milliseconds. An application that waits for the batch
+ * looks for a deadlock after deadlock_timeout, and must not find one.
+ */
+static int
+deletion_timeout(const ZklSide *side)
+{
+	int			timeout = Min(side->table.deadlock_timeout / 10, DELETION_TIMEOUT_MS);
+
+	if (side->waits_briefly)
+		timeout /= 10;
+	return Max(timeout, 1);
+}
+
 /* The destination keeps the neutral styles, because overwriting compares the texts of rows. */
 void
 zkl_side_select(const ZklSide *side, ZklSettings settings)
 {
-	const char *sql;
+	const char *list = OWN_ENVIRONMENT ", " OWN_STYLES;
+	const char *timeout = LOCK_TIMEOUT;
 
+	side->link->task = ZKL_TASK_ROWS;
 	if (settings == ZKL_SETTINGS_NEUTRAL)
-		sql = SELECT_SETTINGS(NEUTRAL_ENVIRONMENT ", " NEUTRAL_STYLES);
+		list = zkl_neutral_settings;
 	else if (zkl_side_uses(side, ZKL_USE_INSERT))
-		sql = SELECT_SETTINGS(OWN_ENVIRONMENT ", " NEUTRAL_STYLES);
-	else
-		sql = SELECT_SETTINGS(OWN_ENVIRONMENT ", " OWN_STYLES);
-	(void) zkl_link_add(side->link, 1, sql);
+		list = OWN_ENVIRONMENT ", " NEUTRAL_STYLES;
+	else if (zkl_side_uses(side, ZKL_USE_DELETE))
+	{
+		timeout = psprintf("%dms", deletion_timeout(side));
+		side->link->task = ZKL_TASK_DELETION;
+	}
+	(void) zkl_link_add(side->link, 1, psprintf(SELECT_SETTINGS("%s, " SET_LOCAL("lock_timeout", "'%s'")), list, timeout));
 }
 
 /*
@@ -239,10 +271,11 @@ zkl_side_present(const ZklSide *side, Oid procedure, const char *resource, int64
 					   "resource", quote_literal_cstr(resource),
 					   "token", psprintf(INT64_FORMAT, token),
 					   NULL);
-		(void) zkl_link_add(side->link, 1, sql);
+		zkl_link_add_control(side->link, 1, sql);
 		return;
 	}
 	zkl_side_at_fault = side;
+	side->link->running = ZKL_TASK_CONTROL;
 	(void) set_config_option("lock_timeout", LOCK_TIMEOUT, PGC_USERSET, PGC_S_SESSION,
 							 GUC_ACTION_LOCAL, true, 0, false);
 	zkl_fence_present(procedure, resource, token);

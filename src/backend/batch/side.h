@@ -38,6 +38,7 @@ typedef struct ZklSide
 	ZklLink    *link;			/* two tables of one database share it */
 	const char *date_order;		/* replaces that of DateStyle, unless NULL */
 	const char *interval_style; /* replaces IntervalStyle, unless NULL */
+	bool		waits_briefly;	/* for the locks of a deletion */
 	bool		checks_client;	/* the other server can check during a
 								 * statement that the batch is still there */
 	bool		must_predict;	/* a move cannot observe what the foreign keys
@@ -97,8 +98,9 @@ extern void zkl_side_begin_snapshot(const ZklSide *side);
 extern void zkl_side_end_reading(const ZklSide *side);
 extern void zkl_side_commit(const ZklSide *side);
 extern void zkl_side_rollback(const ZklSide *side);
+extern void zkl_side_abort(const ZklSide *side);
 
-/* Adds a statement that selects these settings. */
+/* Adds a statement that selects these settings. A source that deletes has a short lock_timeout with its own. */
 extern void zkl_side_select(const ZklSide *side, ZklSettings settings);
 
 /*

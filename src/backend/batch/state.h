@@ -47,7 +47,26 @@ typedef struct ZklBatchCounts
 	int64		changed;		/* no longer met the condition */
 	int64		vanished;		/* were no longer found */
 	int64		refused;		/* left because some copies differ */
+	int64		bad;			/* left because of an error */
 } ZklBatchCounts;
+
+/* The rows whose data has caused an error. */
+typedef struct ZklBadRows
+{
+	ErrorData  *error;			/* of the first one; NULL if there is none */
+	const char *key;			/* of that row */
+	bool		is_limited;		/* some chunks were left whole */
+} ZklBadRows;
+
+/* The rows whose deletion has waited for a lock in vain. */
+typedef struct ZklBlockedRows
+{
+	bool		has_left_rows;
+	ErrorData  *error;			/* of the last one */
+	bool		may_be_shared;	/* all rows may need that lock */
+	int64		chunks;			/* in succession in which no row was done */
+	int64		rows;			/* of those */
+} ZklBlockedRows;
 
 typedef struct ZklBatch
 {
@@ -63,6 +82,8 @@ typedef struct ZklBatch
 	ZklKeyList	keys;
 
 	ZklBatchCounts counts;
+	ZklBadRows	bad;
+	ZklBlockedRows blocked;
 	const char *difference;		/* describes the first copy that differs */
 } ZklBatch;
 

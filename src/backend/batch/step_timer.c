@@ -27,6 +27,7 @@
 #include "utils/timestamp.h"
 
 #include "backend/batch/step_timer.h"
+#include "backend/latch.h"
 #include "common/clock.h"
 
 #define PERIOD_MS			100
@@ -119,6 +120,17 @@ zkl_step_begin(void)
 	zkl_step_begin_unlimited();
 	deadline = zkl_now() + ZKL_MS(ZKL_STEP_SECONDS * 1000);
 	has_deadline = true;
+}
+
+void
+zkl_step_sleep(int64 microseconds)
+{
+	static uint32 wait_event = 0;
+	ZklTime		end = zkl_now() + microseconds;
+
+	zkl_step_begin_unlimited();
+	while (zkl_now() < end)
+		zkl_sleep((end - zkl_now()) / 1000, &wait_event, "ZklockBatchDelay");
 }
 
 void

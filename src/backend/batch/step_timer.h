@@ -28,6 +28,9 @@ extern void zkl_step_begin(void);
 /* Begins a step without a limit. */
 extern void zkl_step_begin_unlimited(void);
 
+/* Sleeps for that many microseconds, as a step without a limit. */
+extern void zkl_step_sleep(int64 microseconds);
+
 /* The next call of libpq can block on this socket. A cancel then shuts the socket down. */
 extern void zkl_step_blocks_on(int socket);
 

@@ -51,6 +51,7 @@ enum
 	TABLE_REFERS_TO_ITSELF,
 	TABLE_HAS_DELETE_TRIGGERS,
 	TABLE_MAY_RUN_TRIGGERS,
+	TABLE_DEADLOCK_TIMEOUT,
 	TABLE_HAS_COUNTS,
 	TABLE_TREE,
 	TABLE_CASCADED,
@@ -77,6 +78,7 @@ static const char *const read_facts =
 "      UNION SELECT conrelid FROM reached r JOIN pg_constraint ON confrelid = r.oid "
 "      WHERE {deletes} AND confdeltype IN ('c', 'n', 'd')) "
 "    SELECT FROM reached r JOIN pg_trigger ON tgrelid = r.oid WHERE " ZKL_IS_USER_TRIGGER "), "
+"  (1000 * extract(epoch FROM current_setting('deadlock_timeout')::interval))::int, "
 "  current_setting('track_counts')::boolean, "
 "  tree, "
 "  ARRAY(SELECT DISTINCT conrelid FROM pg_constraint WHERE confrelid = ANY (tree) AND confdeltype = 'c'), "
@@ -119,6 +121,7 @@ describe_whole(ZklSide *side)
 	table->refers_to_itself = zkl_is_true(facts[TABLE_REFERS_TO_ITSELF]);
 	table->has_delete_triggers = zkl_is_true(facts[TABLE_HAS_DELETE_TRIGGERS]);
 	table->may_run_triggers = zkl_is_true(facts[TABLE_MAY_RUN_TRIGGERS]);
+	table->deadlock_timeout = pg_strtoint32(facts[TABLE_DEADLOCK_TIMEOUT]);
 	table->has_counts = zkl_is_true(facts[TABLE_HAS_COUNTS]);
 	table->tree = facts[TABLE_TREE];
 	table->cascaded = facts[TABLE_CASCADED];

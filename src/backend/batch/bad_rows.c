@@ -1,0 +1,345 @@
+/*-------------------------------------------------------------------------
+ *
+ * bad_rows.c
+ *	  Process a chunk, and leave only the rows that cannot be taken.
+ *
+ * Terms:
+ *
+ * - A row is *bad* if its data causes an error, for example because a foreign key still refers to it.
+ * - A row is *blocked* if its deletion waits for a lock, usually that of a child row.
+ * - A *probe* runs all steps for a part of a chunk, and rolls them back.
+ *
+ * The deletion holds the locks of its rows, so a long wait could make the application the victim of a
+ * deadlock. It therefore gives up after a short time. The chunk is rolled back, and is tried again after
+ * a pause, for ten seconds in all.
+ *
+ * If a chunk fails, or stays blocked, probes halve it until they have found the rows that cause that. The
+ * other rows then run as one chunk. No part commits by itself, because only the comparison of a whole chunk
+ * shows that a trigger of the destination changes earlier rows.
+ *
+ * In a table that refers to itself, a row can fail only because its children are in another part. Each
+ * probe there includes the rows that have passed before.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "utils/memutils.h"
+
+#include "backend/batch/bad_rows.h"
+#include "backend/batch/chunk.h"
+#include "backend/batch/step_timer.h"
+#include "common/clock.h"
+
+/* How long a blocked chunk is tried. The short time applies after the long one was spent in vain. */
+#define LONG_PATIENCE		ZKL_MS(10000)
+#define SHORT_PATIENCE		ZKL_MS(1000)
+
+/* The pause between those tries doubles. */
+#define FIRST_PAUSE			ZKL_MS(100)
+#define LONGEST_PAUSE		ZKL_MS(1000)
+
+/* After this many blocked rows in one chunk, each further blocked part stays whole. */
+#define MAX_BLOCKED_ROWS	100
+
+/* The call gives up when that many rows in this many chunks in succession were blocked. */
+#define MAX_BLOCKED_CHUNKS	3
+
+/* The work on one chunk. */
+typedef struct Search
+{
+	ZklBatch   *batch;
+	ZklTime		patience_end;	/* 0 until a try is blocked */
+	ErrorData  *whole_error;	/* of the whole chunk */
+	ZklRows		good;			/* the keys whose probes have passed */
+	ZklRows		left;			/* and the others */
+	int			nblocked;		/* of those */
+	bool		is_altered;
+} Search;
+
+/* Was the time for further tries spent in vain? */
+static bool
+is_out_of_patience(const Search *search)
+{
+	return search->patience_end != 0 && zkl_now() >= search->patience_end;
+}
+
+/* Runs a chunk or a probe, and repeats it while it is blocked and there is time. */
+static ZklChunkResult
+try_patiently(Search *search, ZklRows *keys, ZklChunkMode mode)
+{
+	ZklBatch   *batch = search->batch;
+
+	for (ZklTime pause = FIRST_PAUSE;; pause = Min(2 * pause, LONGEST_PAUSE))
+	{
+		ZklTime		start = zkl_now();
+		ZklChunkResult result;
+
+		batch->source.waits_briefly = is_out_of_patience(search);
+		zkl_step_begin();
+		result = zkl_chunk_run(batch, keys, mode);
+		if (result.outcome != ZKL_CHUNK_BLOCKED)
+			return result;
+		if (search->patience_end == 0)
+			search->patience_end = start + (batch->blocked.has_left_rows ? SHORT_PATIENCE : LONG_PATIENCE);
+		if (is_out_of_patience(search))
+			return result;
+		zkl_step_sleep(Min(pause, search->patience_end - zkl_now()));
+	}
+}
+
+/* Appends keys to a list that has room for them. */
+static void
+append_keys(ZklRows *list, const ZklRows *keys)
+{
+	memcpy(list->values + list->nrows, keys->values, keys->nrows * sizeof(char **));
+	list->nrows += keys->nrows;
+}
+
+/* Makes an error last for the call. */
+static ErrorData *
+keep_error(const ZklBatch *batch, ErrorData *error)
+{
+	MemoryContextSetParent(error->assoc_context, batch->context);
+	return error;
+}
+
+/* Notes the first bad row for the error at the end of the call. That has the code of its chunk's error. */
+static void
+note_bad_row(const Search *search, char **key, ErrorData *error)
+{
+	ZklBatch   *batch = search->batch;
+	ErrorData  *whole = search->whole_error;
+	MemoryContext caller = MemoryContextSwitchTo(batch->context);
+
+	if (zkl_is_data_error(whole->sqlerrcode) && whole->sqlerrcode != error->sqlerrcode)
+		error = whole;
+	batch->bad.error = keep_error(batch, error);
+	batch->bad.key = zkl_describe_key(&batch->source.table, key);
+	MemoryContextSwitchTo(caller);
+}
+
+/* Does the context of an error name a row? In every language, its place looks like (0,1). */
+static bool
+names_row(const char *context)
+{
+	while (context != NULL && (context = strchr(context, '(')) != NULL)
+	{
+		size_t		digits = strspn(++context, "0123456789");
+
+		if (digits > 0 && context[digits] == ',')
+			return true;
+	}
+	return false;
+}
+
+/*
+ * Notes the error of a blocked row. Without triggers, a deletion can wait for a row only through a foreign key.
+ * That row is a child, so the other rows of the batch do not need its lock.
+ */
+static void
+note_blocker(ZklBatch *batch, ErrorData *error)
+{
+	ZklBlockedRows *blocked = &batch->blocked;
+
+	if (blocked->error != NULL)
+		MemoryContextSetParent(blocked->error->assoc_context, CurrentMemoryContext);
+	blocked->error = keep_error(batch, error);
+	blocked->may_be_shared = batch->source.table.may_run_triggers || !names_row(error->context);
+}
+
+/* Leaves the rows with these keys, whose chunk or probe has failed. */
+static void
+leave_rows(Search *search, const ZklRows *keys, ZklChunkResult result)
+{
+	ZklBatch   *batch = search->batch;
+
+	append_keys(&search->left, keys);
+	if (result.outcome == ZKL_CHUNK_BAD_ROW && batch->bad.error == NULL)
+		note_bad_row(search, keys->values[0], result.error);
+	if (result.outcome == ZKL_CHUNK_BLOCKED)
+		note_blocker(batch, result.error);
+
+	/* A refusal follows from the rows that were left before. */
+	if (result.outcome == ZKL_CHUNK_BLOCKED || batch->bad.error == NULL)
+		search->nblocked += keys->nrows;
+}
+
+/* Is it worth while to halve a part that has failed with this outcome? */
+static bool
+may_split(Search *search, ZklChunkOutcome outcome)
+{
+	ZklBatch   *batch = search->batch;
+	int64		bad_rows = batch->counts.bad + search->left.nrows - search->nblocked;
+
+	if (outcome == ZKL_CHUNK_REFUSED && !batch->source.table.refers_to_itself)
+		return false;
+	if (outcome != ZKL_CHUNK_BAD_ROW && search->nblocked >= MAX_BLOCKED_ROWS)
+		return false;
+	if (outcome == ZKL_CHUNK_BLOCKED || bad_rows < ZKL_MAX_BAD_ROWS)
+		return true;
+	batch->bad.is_limited = true;
+	return false;
+}
+
+/* Probes a part. In a table that refers to itself, the good rows precede it. */
+static ZklChunkResult
+probe(Search *search, ZklRows part)
+{
+	const ZklBatch *batch = search->batch;
+	ZklRows		keys = part;
+
+	if (batch->source.table.refers_to_itself || batch->destination.table.refers_to_itself)
+	{
+		keys = search->good;
+		append_keys(&keys, &part);
+	}
+	return try_patiently(search, &keys, ZKL_CHUNK_PROBE);
+}
+
+/* Sorts the keys of a chunk or a part that has failed into the good ones and those to leave. */
+static void
+sort_keys(Search *search, ZklRows keys, ZklChunkResult failure)
+{
+	ZklRows		halves[2] = {keys, keys};
+
+	if (keys.nrows == 1 || !may_split(search, failure.outcome))
+	{
+		leave_rows(search, &keys, failure);
+		return;
+	}
+	halves[0].nrows = keys.nrows / 2;
+	halves[1].nrows = keys.nrows - halves[0].nrows;
+	halves[1].values += halves[0].nrows;
+	for (int i = 0; i < lengthof(halves) && !search->is_altered; i++)
+	{
+		ZklChunkResult result = probe(search, halves[i]);
+
+		if (result.outcome == ZKL_CHUNK_ALTERED)
+			search->is_altered = true;
+		else if (result.error == NULL)
+			append_keys(&search->good, &halves[i]);
+		else
+			sort_keys(search, halves[i], result);
+	}
+}
+
+/* Runs the good rows as one chunk, or leaves them too. Returns how many of them are done. */
+static int
+run_good_rows(Search *search)
+{
+	ZklRows		keys = search->good;
+	ZklChunkResult result;
+
+	if (keys.nrows == 0)
+		return 0;
+	if (search->patience_end != 0)
+		search->patience_end = Max(search->patience_end, zkl_now() + SHORT_PATIENCE);
+	result = try_patiently(search, &keys, ZKL_CHUNK_COMMIT);
+	if (result.error != NULL)
+		leave_rows(search, &keys, result);
+	search->is_altered = result.outcome == ZKL_CHUNK_ALTERED;
+	if (result.error != NULL || search->is_altered)
+		return 0;
+	return keys.nrows;
+}
+
+/* Settles a chunk that has failed as a whole. Returns the number of settled keys, which it moves to the front. */
+static int
+split_chunk(Search *search, ZklRows keys, ZklChunkResult failure)
+{
+	ZklBatchCounts *counts = &search->batch->counts;
+	ZklRows		reordered = keys;
+	int			done;
+
+	search->whole_error = failure.error;
+	search->good = search->left = keys;
+	search->good.values = palloc(keys.nrows * sizeof(char **));
+	search->left.values = palloc(keys.nrows * sizeof(char **));
+	search->good.nrows = search->left.nrows = 0;
+	sort_keys(search, keys, failure);
+	if (search->is_altered)
+		return 0;
+
+	reordered.nrows = 0;
+	append_keys(&reordered, &search->left);
+	append_keys(&reordered, &search->good);
+	done = run_good_rows(search);
+	counts->locked += search->nblocked;
+	counts->bad += search->left.nrows - search->nblocked;
+	return search->left.nrows + done;
+}
+
+/*
+ * Is a refusal of a whole chunk only the result of earlier splits? In a table that refers to itself, the
+ * deletion of a row would cascade to a child that was left.
+ */
+static bool
+follows_from_split(const ZklBatch *batch)
+{
+	return batch->source.table.refers_to_itself && (batch->counts.bad > 0 || batch->blocked.has_left_rows);
+}
+
+/* Raises the error of the blocked rows. Its context shows for which lock they have waited. */
+static void
+give_up(const ZklBatch *batch)
+{
+	ErrorData  *error = batch->blocked.error;
+
+	error->sqlerrcode = ERRCODE_LOCK_NOT_AVAILABLE;
+	error->detail = psprintf("The deletion of each of the last %lld rows was blocked. Rows done before: %lld.",
+							 (long long) batch->blocked.rows, (long long) batch->counts.done);
+	error->hint = pstrdup("Another transaction holds a lock on a table, or on a row that a trigger updates. "
+						  "Find it in pg_stat_activity of that server.");
+	ReThrowError(error);
+}
+
+/* Counts the chunks in succession of which no row could be taken, because a lock blocked them. */
+static void
+count_blocked_chunk(ZklBatch *batch, int nblocked, bool has_progressed)
+{
+	ZklBlockedRows *blocked = &batch->blocked;
+
+	if (nblocked > 0)
+		blocked->has_left_rows = true;
+	if (has_progressed)
+		blocked->chunks = blocked->rows = 0;
+	else if (nblocked > 0 && blocked->may_be_shared)
+	{
+		blocked->chunks++;
+		blocked->rows += nblocked;
+	}
+	if (blocked->chunks >= MAX_BLOCKED_CHUNKS && blocked->rows >= MAX_BLOCKED_ROWS)
+		give_up(batch);
+}
+
+/* One blocked row after others that were done is no sign of a lock that all rows share. */
+void
+zkl_refuse_blocked_end(const ZklBatch *batch)
+{
+	if (batch->blocked.rows > 1 || (batch->blocked.rows == 1 && batch->counts.done == 0))
+		give_up(batch);
+}
+
+int
+zkl_settle_chunk(ZklBatch *batch, ZklRows keys, bool *is_altered)
+{
+	Search		search = {.batch = batch};
+	int64		done_before = batch->counts.done;
+	ZklChunkResult result = try_patiently(&search, &keys, ZKL_CHUNK_COMMIT);
+	int			settled = keys.nrows;
+
+	*is_altered = result.outcome == ZKL_CHUNK_ALTERED;
+	if (*is_altered)
+		return 0;
+	if (result.outcome == ZKL_CHUNK_REFUSED && !follows_from_split(batch))
+		ReThrowError(result.error);
+	if (result.error != NULL)
+		settled = split_chunk(&search, keys, result);
+	*is_altered = search.is_altered;
+	if (settled > 0)
+		count_blocked_chunk(batch, search.nblocked, batch->counts.done > done_before);
+	return settled;
+}
