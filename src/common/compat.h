@@ -78,6 +78,19 @@
 							 offsetof(PGPROC, links)))
 #endif
 
+/* 16: dblink connects without blocking, and libpq then ignores connect_timeout. */
+#define ZKL_DBLINK_IGNORES_CONNECT_TIMEOUT (PG_VERSION_NUM >= 160000)
+
+/* 17: transaction_timeout. Needs utils/timeout.h. */
+#if PG_VERSION_NUM < 170000
+#define ZKL_STOP_TRANSACTION_TIMEOUT() ((void) 0)
+#define ZKL_RESTART_TRANSACTION_TIMEOUT() ((void) 0)
+#else
+#define ZKL_STOP_TRANSACTION_TIMEOUT() disable_timeout(TRANSACTION_TIMEOUT, false)
+#define ZKL_RESTART_TRANSACTION_TIMEOUT() \
+	(TransactionTimeout > 0 ? enable_timeout_after(TRANSACTION_TIMEOUT, TransactionTimeout) : (void) 0)
+#endif
+
 /* 17: a process's number among the PGPROCs. */
 #if PG_VERSION_NUM < 170000
 typedef int ProcNumber;

@@ -165,7 +165,10 @@ run_batch(ZklBatch *batch)
 	zkl_batch_describe(batch);
 
 	/* The time for the list depends on the size of the table. */
-	zkl_step_begin_unlimited();
+	if (zkl_side_is_remote(&batch->source))
+		zkl_step_begin_idle();
+	else
+		zkl_step_begin_long();
 	list_rows(batch);
 	if (!batch->request->dry_run)
 		run_chunks(batch);

@@ -179,15 +179,39 @@ show(const char *text)
 	return zkl_show_bytes(text, ZKL_TEXT_MESSAGE);
 }
 
+/* Adds what dblink does not say about a failure to connect. */
+static void
+explain_connecting(const ZklLink *link, ErrorData *error)
+{
+	if (link->was_too_slow)
+		error->detail = pstrdup("The connection failed: timeout expired.");
+	else if (link->ignored_options != NULL && error->sqlerrcode != ERRCODE_INSUFFICIENT_PRIVILEGE)
+	{
+		error->message = psprintf("%s (dblink ignores these options of the user mapping: %s)",
+								  error->message, link->ignored_options);
+		error->hint = pstrdup("Make sslcert, sslkey and gssdelegation options of the server. "
+							  "Unless the role is a superuser, the other server must also ask for its password.");
+	}
+}
+
+/* Has the other server canceled the statement? The other cancels are those of the job's own session. */
+static bool
+is_remote_cancel(const ErrorData *error)
+{
+	return error->funcname != NULL && strcmp(error->funcname, "dblink_res_error") == 0;
+}
+
 /* The side becomes a part of the message, because zk_jobs keeps only that part of an error. */
 void
 zkl_explain_side(const ZklBatch *batch, ErrorData *error)
 {
 	const ZklSide *side = zkl_side_at_fault;
 
-	if (side == NULL || error->sqlerrcode == ERRCODE_QUERY_CANCELED)
+	if (side == NULL || (error->sqlerrcode == ERRCODE_QUERY_CANCELED && !is_remote_cancel(error)))
 		return;
 	error->message = psprintf("%s: %s", side->label, error->message);
+	if (zkl_side_is_remote(side) && !side->link->has_connected)
+		explain_connecting(side->link, error);
 	if (error->hint == NULL && side == &batch->source && batch->source_sql.list != NULL)
 		error->hint = hint_for_source(error->sqlerrcode);
 }

@@ -20,7 +20,6 @@
 #include "commands/extension.h"
 #include "executor/executor.h"
 #include "executor/spi.h"
-#include "foreign/foreign.h"
 #include "miscadmin.h"
 #include "parser/parse_func.h"
 #include "storage/latch.h"
@@ -35,12 +34,11 @@
 #include "utils/wait_event.h"
 
 #include "backend/batch/link.h"
+#include "backend/batch/server.h"
 #include "backend/batch/step_timer.h"
 #include "backend/guard/guard.h"
 #include "backend/lock/standby.h"
 #include "common/compat.h"
-
-#define CONNECT_SECONDS		"10"
 
 typedef struct Statement
 {
@@ -121,33 +119,15 @@ find_functions(char *schema)
 void
 zkl_link_check(const char *server)
 {
-	/* dblink would take an unknown name for a connection string. */
-	Oid			wrapper = GetForeignServerByName(server, false)->fdwid;
-	Oid			validator = GetForeignDataWrapper(wrapper)->fdwvalidator;
 	Oid			extension = get_extension_oid("dblink", true);
-	const char *kind = "";
 
-	if (OidIsValid(validator))
-		kind = get_func_name(validator);
-	if (strcmp(kind, "postgres_fdw_validator") != 0 && strcmp(kind, "dblink_fdw_validator") != 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
-				 errmsg("server \"%s\" does not belong to postgres_fdw or dblink_fdw", server)));
+	zkl_server_check(server);
 	if (!OidIsValid(extension))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("a batch needs the extension dblink to connect to server \"%s\"", server),
 				 errhint("Run CREATE EXTENSION dblink in this database.")));
 	find_functions(schema_of(extension));
-}
-
-/* Undoes what zkl_link_open() has set for the time of connecting. */
-static void
-end_connecting(bool had_default)
-{
-	zkl_step_blocks_on(ZKL_SOCKET_NONE);
-	if (!had_default)
-		(void) unsetenv("PGCONNECT_TIMEOUT");
 }
 
 /* The environment supplies the default of connect_timeout, because dblink builds the connection string. */
@@ -159,21 +139,22 @@ zkl_link_open(ZklLink *link, const char *connection)
 
 	if (link->server == NULL)
 		return;
+	link->ignored_options = zkl_server_ignored_options(link->server);
+	zkl_step_begin_connecting(zkl_server_connect_timeout(link->server));
 	PG_TRY();
 	{
-		(void) setenv("PGCONNECT_TIMEOUT", CONNECT_SECONDS, 0);
-		zkl_step_blocks_on(ZKL_SOCKET_NEW);
+		(void) setenv("PGCONNECT_TIMEOUT", CppAsString2(ZKL_CONNECT_SECONDS), 0);
 		(void) call_dblink(CONNECT, &opening, link->server, NULL);
 		link->connection = connection;
-		link->socket = zkl_step_new_socket();
+		link->has_connected = true;
 	}
-	PG_CATCH();
+	PG_FINALLY();
 	{
-		end_connecting(has_default);
-		PG_RE_THROW();
+		link->socket = zkl_step_end_connecting(&link->was_too_slow);
+		if (!has_default)
+			(void) unsetenv("PGCONNECT_TIMEOUT");
 	}
 	PG_END_TRY();
-	end_connecting(has_default);
 }
 
 void

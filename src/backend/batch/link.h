@@ -59,6 +59,9 @@ typedef struct ZklLink
 	const char *server;			/* foreign server; NULL for this database */
 	const char *connection;		/* dblink's name for it, while it is open */
 	int			socket;			/* of that connection, or -1 if unknown */
+	bool		has_connected;
+	bool		was_too_slow;	/* connecting has exceeded connect_timeout */
+	const char *ignored_options;	/* of the user mapping, or NULL */
 	bool		busy;			/* an answer is outstanding */
 	bool		in_transaction;
 	List	   *statements;		/* not sent yet */

@@ -12,9 +12,8 @@
 
 #define ZKL_STEP_SECONDS	60
 
-/* For zkl_step_blocks_on(): no call blocks; the call creates its socket. */
+/* No socket, or an unknown one. */
 #define ZKL_SOCKET_NONE		(-1)
-#define ZKL_SOCKET_NEW		(-2)
 
 /* Starts the timer. The caller must stop it, also after an error. */
 extern void zkl_step_timer_start(void);
@@ -22,19 +21,25 @@ extern void zkl_step_timer_start(void);
 /* Stops the timer. Returns true if it has canceled a step. */
 extern bool zkl_step_timer_stop(void);
 
-/* Begins a step that is canceled after ZKL_STEP_SECONDS. */
+/* Begins a step that is canceled after ZKL_STEP_SECONDS. Each step has a transaction_timeout of its own. */
 extern void zkl_step_begin(void);
 
-/* Begins a step without a limit. */
-extern void zkl_step_begin_unlimited(void);
+/* Begins a step that only transaction_timeout limits. */
+extern void zkl_step_begin_long(void);
 
-/* Sleeps for that many microseconds, as a step without a limit. */
+/* Begins a step without any limit. The local transaction must hold no snapshot and no row. */
+extern void zkl_step_begin_idle(void);
+
+/* Sleeps for that many microseconds, as such a step. */
 extern void zkl_step_sleep(int64 microseconds);
 
-/* The next call of libpq can block on this socket. A cancel then shuts the socket down. */
+/* The next call of libpq can block on this socket, or on none. A cancel then shuts the socket down. */
 extern void zkl_step_blocks_on(int socket);
 
-/* Returns the socket that was created since zkl_step_blocks_on(ZKL_SOCKET_NEW), or ZKL_SOCKET_NONE. */
-extern int	zkl_step_new_socket(void);
+/* The same for a call that connects. Each host gets that many seconds, or with 0 any time. */
+extern void zkl_step_begin_connecting(int seconds);
+
+/* Follows that call, also after an error. Returns the new socket. Sets "expired" if the last host was too slow. */
+extern int	zkl_step_end_connecting(bool *expired);
 
 #endif							/* ZKL_BATCH_STEP_TIMER_H */
