@@ -14,6 +14,7 @@
 
 #include "nodes/pg_list.h"
 
+#include "backend/batch/link.h"
 #include "backend/batch/template.h"
 
 typedef struct ZklColumn
@@ -60,13 +61,20 @@ typedef struct ZklTable
 								 * by ctid alone */
 	bool		has_rival_index;	/* on only a part of the key */
 	bool		has_same_key;	/* a destination, as its source */
+	bool		is_referred_to; /* by any foreign key */
 	bool		refers_to_itself;
 	bool		has_delete_triggers;
 	bool		may_run_triggers;	/* its own, or those to which a deletion
 									 * cascades */
 	int			deadlock_timeout;	/* of the server, in milliseconds */
 	bool		has_counts;		/* track_counts is on */
+	bool		has_temporal_key;	/* WITHOUT OVERLAPS */
 	List	   *referrers;		/* of ZklReferrer */
+
+	/* For the hints of errors. */
+	ZklRows    *cycle;			/* the other tables of a cycle of foreign keys */
+	const char *unindexed;		/* describes a foreign key that a deletion
+								 * checks without an index, or is NULL */
 
 	/* Arrays of OIDs. Each includes the partitions of its tables. */
 	const char *tree;			/* this table */

@@ -19,6 +19,7 @@
 
 #include "backend/batch/bad_rows.h"
 #include "backend/batch/driver.h"
+#include "backend/batch/dry_run.h"
 #include "backend/batch/explain.h"
 #include "backend/batch/prepare.h"
 #include "backend/batch/step_timer.h"
@@ -170,7 +171,10 @@ run_batch(ZklBatch *batch)
 	else
 		zkl_step_begin_long();
 	list_rows(batch);
-	if (!batch->request->dry_run)
+	zkl_step_begin();
+	if (batch->request->dry_run)
+		zkl_dry_run_chunk(batch);
+	else
 		run_chunks(batch);
 	zkl_refuse_blocked_end(batch);
 	zkl_explain_result(batch);

@@ -11,6 +11,7 @@
 
 #include "backend/batch/bad_rows.h"
 #include "backend/batch/explain.h"
+#include "backend/batch/foreign_keys.h"
 #include "backend/batch/step_timer.h"
 #include "common/encoding.h"
 
@@ -142,20 +143,14 @@ zkl_explain_result(const ZklBatch *batch)
 		report_bad_rows(batch);
 }
 
-/* Returns the usual remedy for an error of the source's own statements, or NULL. */
+/* Returns a hint if the side was deleting rows, and a foreign key makes that slow. Otherwise returns NULL. */
 static char *
-hint_for_source(int sqlerrcode)
+hint_for_slow_deletion(const ZklSide *side)
 {
-	switch (sqlerrcode)
-	{
-		case ERRCODE_INSUFFICIENT_PRIVILEGE:
-			return pstrdup("The batch's role must be able to read all rows of the tables in the condition, "
-						   "and of those whose foreign keys cascade from the source table.");
-		case ERRCODE_FOREIGN_KEY_VIOLATION:
-			return pstrdup("Move or purge the rows that refer to them first.");
-		default:
-			return NULL;
-	}
+	if (side->link->running != ZKL_TASK_DELETION || side->table.unindexed == NULL)
+		return NULL;
+	return psprintf("The foreign key %s has no index, so the deletion of each row scans that table. "
+					"Create an index on its columns.", side->table.unindexed);
 }
 
 /* Replaces the message of the step timer's cancel. */
@@ -166,8 +161,10 @@ explain_expiry(const ZklSide *side, ErrorData *error)
 	error->message = psprintf("%s has not completed a step of the batch within %d seconds",
 							  side->label, ZKL_STEP_SECONDS);
 	error->detail = NULL;
-	error->hint = pstrdup("Check that the server and its synchronous standbys respond. "
-						  "If it is only slow, lower chunk_rows.");
+	error->hint = hint_for_slow_deletion(side);
+	if (error->hint == NULL)
+		error->hint = pstrdup("Check that the server and its synchronous standbys respond. "
+							  "If it is only slow, lower chunk_rows.");
 }
 
 /* Returns a text of another encoding in a form that a message can contain. */
@@ -194,6 +191,25 @@ explain_connecting(const ZklLink *link, ErrorData *error)
 	}
 }
 
+/* Has a foreign key caused the error? PostgreSQL 18 has a code of its own for RESTRICT. */
+static bool
+is_of_foreign_key(const ErrorData *error)
+{
+	return error->sqlerrcode == ERRCODE_FOREIGN_KEY_VIOLATION || error->sqlerrcode == ERRCODE_RESTRICT_VIOLATION;
+}
+
+/* Returns the usual remedy for an error of the source's own statements, or NULL. */
+static char *
+hint_for_source(const ErrorData *error)
+{
+	if (is_of_foreign_key(error))
+		return pstrdup("Move or purge the rows that refer to them first.");
+	if (error->sqlerrcode == ERRCODE_INSUFFICIENT_PRIVILEGE)
+		return pstrdup("The batch's role must be able to read all rows of the tables in the condition, "
+					   "and of those whose foreign keys cascade from the source table.");
+	return NULL;
+}
+
 /* Has the other server canceled the statement? The other cancels are those of the job's own session. */
 static bool
 is_remote_cancel(const ErrorData *error)
@@ -207,13 +223,19 @@ zkl_explain_side(const ZklBatch *batch, ErrorData *error)
 {
 	const ZklSide *side = zkl_side_at_fault;
 
-	if (side == NULL || (error->sqlerrcode == ERRCODE_QUERY_CANCELED && !is_remote_cancel(error)))
+	if (side == NULL)
+		return;
+	if (error->hint == NULL && error->sqlerrcode == ERRCODE_QUERY_CANCELED)
+		error->hint = hint_for_slow_deletion(side);
+	if (error->hint == NULL && is_of_foreign_key(error) && error->detail != NULL)
+		error->hint = zkl_hint_for_cycle(&side->table, error->detail);
+	if (error->sqlerrcode == ERRCODE_QUERY_CANCELED && !is_remote_cancel(error))
 		return;
 	error->message = psprintf("%s: %s", side->label, error->message);
 	if (zkl_side_is_remote(side) && !side->link->has_connected)
 		explain_connecting(side->link, error);
 	if (error->hint == NULL && side == &batch->source && batch->source_sql.list != NULL)
-		error->hint = hint_for_source(error->sqlerrcode);
+		error->hint = hint_for_source(error);
 }
 
 void

@@ -44,8 +44,9 @@ static const char *const read_referrers =
 "  AND NOT EXISTS (SELECT FROM pg_constraint p WHERE p.oid = n.conparentid AND p.confrelid = ANY (tree)) "
 "ORDER BY n.oid";
 
-void
-zkl_describe_referrers(ZklSide *side)
+/* Fills in the referrers. */
+static void
+describe_referrers(ZklSide *side)
 {
 	ZklRows    *rows = zkl_side_query(side, REFERRER_COLUMNS, zkl_fill(read_referrers, "oid", side->oid, NULL));
 
@@ -57,4 +58,89 @@ zkl_describe_referrers(ZklSide *side)
 		referrer->join = rows->values[row][REFERRER_JOIN];
 		side->table.referrers = lappend(side->table.referrers, referrer);
 	}
+}
+
+enum
+{
+	CYCLE_NAME,					/* with its schema */
+	CYCLE_PLAIN_NAME,			/* as PostgreSQL's messages have it */
+	CYCLE_COLUMNS
+};
+
+/* Returns the other tables that refer to this one, and to which it refers, each directly or indirectly. */
+static const char *const read_cycle =
+"WITH RECURSIVE "
+"  own (oid) AS (SELECT unnest(family) FROM " ZKL_TABLE_AND_FAMILY "), "
+"  below (oid) AS (TABLE own UNION SELECT conrelid FROM below b JOIN pg_constraint ON confrelid = b.oid), "
+"  above (oid) AS (TABLE own UNION SELECT confrelid FROM above a JOIN pg_constraint ON conrelid = a.oid) "
+"SELECT oid::regclass, relname "
+"FROM pg_class "
+"WHERE oid IN (TABLE below INTERSECT TABLE above EXCEPT TABLE own) AND NOT relispartition "
+"ORDER BY relname";
+
+/* Does the text contain this name, and not only as a part of a longer one? */
+static bool
+contains_name(const char *text, const char *name)
+{
+	for (const char *at = strstr(text, name); at != NULL; at = strstr(at + 1, name))
+	{
+		unsigned char before = at > text ? at[-1] : ' ';
+		unsigned char after = at[strlen(name)];
+
+		if (!isalnum(before) && before != '_' && !isalnum(after) && after != '_')
+			return true;
+	}
+	return false;
+}
+
+char *
+zkl_hint_for_cycle(const ZklTable *table, const char *text)
+{
+	StringInfo	names = makeStringInfo();
+	bool		is_named = false;
+
+	for (int row = 0; table->cycle != NULL && row < table->cycle->nrows; row++)
+	{
+		char	  **other = table->cycle->values[row];
+
+		zkl_append_item(names, ", ", other[CYCLE_NAME]);
+		is_named |= contains_name(text, other[CYCLE_PLAIN_NAME]);
+	}
+	if (!is_named)
+		return NULL;
+	return psprintf("The foreign keys of these tables form a cycle: %s, %s. "
+					"A batch takes one table at a time, so set the references in one direction to null first.",
+					table->name, names->data);
+}
+
+/*
+ * Describes a foreign key for which the deletion of each row scans a table, if there is one. It considers the
+ * tables to which the deletion cascades too, and prefers the largest.
+ */
+static const char *const read_unindexed =
+"WITH RECURSIVE deleted (oid) AS (SELECT unnest('{tree}'::oid[]) "
+"  UNION SELECT conrelid FROM deleted d JOIN pg_constraint ON confrelid = d.oid WHERE confdeltype = 'c') "
+"SELECT format('%I of %s', conname, conrelid::regclass) "
+"FROM pg_constraint "
+"JOIN pg_class c ON c.oid = conrelid "
+"WHERE confrelid IN (TABLE deleted) "
+"  AND relkind = 'r' "
+"  AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = conrelid AND indisvalid AND indkey[0] = ANY (conkey)) "
+"ORDER BY relpages DESC, conname "
+"LIMIT 1";
+
+void
+zkl_describe_foreign_keys(ZklSide *side)
+{
+	ZklTable   *table = &side->table;
+	ZklRows    *unindexed;
+
+	if (zkl_side_uses(side, ZKL_USE_MOVE_FROM))
+		describe_referrers(side);
+	if (!table->is_referred_to || !zkl_side_uses(side, ZKL_USE_DELETE | ZKL_USE_INSERT))
+		return;
+	table->cycle = zkl_link_add(side->link, CYCLE_COLUMNS, zkl_fill(read_cycle, "oid", side->oid, NULL));
+	unindexed = zkl_side_query(side, 1, zkl_fill(read_unindexed, "tree", table->tree, NULL));
+	if (unindexed->nrows > 0)
+		table->unindexed = zkl_only_value(unindexed);
 }

@@ -12,7 +12,10 @@
 
 #include "backend/batch/side.h"
 
-/* Fills in side->table.referrers. Needs a transaction with the neutral settings. */
-extern void zkl_describe_referrers(ZklSide *side);
+/* Fills in what the side's use of its table needs to know about them. Needs the neutral settings. */
+extern void zkl_describe_foreign_keys(ZklSide *side);
+
+/* Returns a hint if "text" contains the name of a table that forms a cycle with this one, and otherwise NULL. */
+extern char *zkl_hint_for_cycle(const ZklTable *table, const char *text);
 
 #endif							/* ZKL_BATCH_FOREIGN_KEYS_H */

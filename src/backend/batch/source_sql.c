@@ -16,6 +16,7 @@
 #include "utils/formatting.h"
 
 #include "backend/batch/chunk_sql.h"
+#include "backend/batch/foreign_keys.h"
 #include "backend/batch/source_sql.h"
 #include "backend/batch/template.h"
 
@@ -58,10 +59,13 @@ make_hazard(const char *problem, const char *hint)
 }
 
 ZklHazard *
-zkl_referrer_hazard(const char *referrer)
+zkl_referrer_hazard(const ZklTable *table, const char *referrer)
 {
-	return make_hazard(psprintf("has rows whose deletion would delete or change rows of %s", referrer),
-					   "Move the rows that refer to them first.");
+	const char *hint = zkl_hint_for_cycle(table, referrer);
+
+	if (hint == NULL)
+		hint = "Move the rows that refer to them first.";
+	return make_hazard(psprintf("has rows whose deletion would delete or change rows of %s", referrer), hint);
 }
 
 /* Adds a hazard that applies if "test" is true, and returns its WHEN clause. */
@@ -110,8 +114,9 @@ add_referrer_hazards(Builder *builder)
 	{
 		const ZklReferrer *referrer = lfirst(cell);
 		char	   *test = zkl_fill(has_referring_rows, "referrer", referrer->table, "join", referrer->join, NULL);
+		ZklHazard  *hazard = zkl_referrer_hazard(&builder->source->table, referrer->table);
 
-		add_row_hazard(builder, test, zkl_referrer_hazard(referrer->table), builder->source->must_predict);
+		add_row_hazard(builder, test, hazard, builder->source->must_predict);
 	}
 }
 

@@ -68,8 +68,8 @@ extern const ZklHazard *zkl_hazard_of(const ZklSourceSql *sql, const char *verdi
 /* Raises the error for a hazard, unless that is NULL. */
 extern void zkl_refuse_hazard(const ZklSide *source, const ZklHazard *hazard);
 
-/* Returns the hazard of rows to which this table refers. */
-extern ZklHazard *zkl_referrer_hazard(const char *referrer);
+/* Returns the hazard of rows to which "referrer" refers. */
+extern ZklHazard *zkl_referrer_hazard(const ZklTable *table, const char *referrer);
 
 /* Does the condition look as if it had a subquery? No safety depends on the result. */
 extern bool zkl_has_subquery(const char *condition);

@@ -138,7 +138,7 @@ check_effects(ZklChunk *chunk)
 	if (effect == ZKL_EFFECT_TRIGGER)
 		zkl_refuse_hazard(source, &trigger);
 	if (effect == ZKL_EFFECT_CASCADE)
-		zkl_refuse_hazard(source, zkl_referrer_hazard(chunk->effects.table));
+		zkl_refuse_hazard(source, zkl_referrer_hazard(&source->table, chunk->effects.table));
 	if (effect == ZKL_EFFECT_NONE || source->must_predict)
 		return ZKL_CHUNK_DONE;
 

@@ -48,11 +48,13 @@ enum
 	TABLE_NAME,
 	TABLE_IS_PARTITIONED,
 	TABLE_HAS_PLACES,
+	TABLE_IS_REFERRED_TO,
 	TABLE_REFERS_TO_ITSELF,
 	TABLE_HAS_DELETE_TRIGGERS,
 	TABLE_MAY_RUN_TRIGGERS,
 	TABLE_DEADLOCK_TIMEOUT,
 	TABLE_HAS_COUNTS,
+	TABLE_HAS_TEMPORAL_KEY,
 	TABLE_TREE,
 	TABLE_CASCADED,
 	TABLE_RESET,
@@ -72,6 +74,7 @@ static const char *const read_facts =
 "  c.relkind = 'p', "
 "  c.relkind = 'r' AND has_table_privilege(c.oid, 'SELECT') "
 "    AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND NOT indimmediate), "
+"  EXISTS (SELECT FROM pg_constraint WHERE confrelid = ANY (family)), "
 "  EXISTS (SELECT FROM pg_constraint WHERE conrelid = ANY (family) AND confrelid = ANY (family)), "
 "  " ZKL_HAS_DELETE_TRIGGERS ", "
 "  EXISTS (WITH RECURSIVE reached (oid) AS (SELECT unnest(tree) "
@@ -80,6 +83,7 @@ static const char *const read_facts =
 "    SELECT FROM reached r JOIN pg_trigger ON tgrelid = r.oid WHERE " ZKL_IS_USER_TRIGGER "), "
 "  (1000 * extract(epoch FROM current_setting('deadlock_timeout')::interval))::int, "
 "  current_setting('track_counts')::boolean, "
+"  EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisunique AND indisexclusion), "
 "  tree, "
 "  ARRAY(SELECT DISTINCT conrelid FROM pg_constraint WHERE confrelid = ANY (tree) AND confdeltype = 'c'), "
 "  ARRAY(SELECT DISTINCT conrelid FROM pg_constraint WHERE confrelid = ANY (tree) AND confdeltype IN ('n', 'd')), "
@@ -118,11 +122,13 @@ describe_whole(ZklSide *side)
 	table->name = facts[TABLE_NAME];
 	table->is_partitioned = zkl_is_true(facts[TABLE_IS_PARTITIONED]);
 	table->has_places = zkl_is_true(facts[TABLE_HAS_PLACES]);
+	table->is_referred_to = zkl_is_true(facts[TABLE_IS_REFERRED_TO]);
 	table->refers_to_itself = zkl_is_true(facts[TABLE_REFERS_TO_ITSELF]);
 	table->has_delete_triggers = zkl_is_true(facts[TABLE_HAS_DELETE_TRIGGERS]);
 	table->may_run_triggers = zkl_is_true(facts[TABLE_MAY_RUN_TRIGGERS]);
 	table->deadlock_timeout = pg_strtoint32(facts[TABLE_DEADLOCK_TIMEOUT]);
 	table->has_counts = zkl_is_true(facts[TABLE_HAS_COUNTS]);
+	table->has_temporal_key = zkl_is_true(facts[TABLE_HAS_TEMPORAL_KEY]);
 	table->tree = facts[TABLE_TREE];
 	table->cascaded = facts[TABLE_CASCADED];
 	table->reset = facts[TABLE_RESET];
@@ -218,6 +224,5 @@ zkl_table_describe(ZklSide *side, ZklSide *source)
 	}
 	else
 		zkl_choose_source_key(side);
-	if (zkl_side_uses(side, ZKL_USE_MOVE_FROM))
-		zkl_describe_referrers(side);
+	zkl_describe_foreign_keys(side);
 }

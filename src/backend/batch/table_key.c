@@ -152,6 +152,15 @@ use_places_as_key(ZklTable *table)
 	table->is_keyless = true;
 }
 
+/* Returns the remedy for a table without a usable key. That is "usual" unless it has a key WITHOUT OVERLAPS. */
+static const char *
+hint_for_key(const ZklTable *table, const char *usual)
+{
+	if (!table->has_temporal_key)
+		return usual;
+	return "A batch cannot use a key WITHOUT OVERLAPS. Add an ordinary unique index on the same columns.";
+}
+
 void
 zkl_choose_source_key(ZklSide *side)
 {
@@ -166,7 +175,8 @@ zkl_choose_source_key(ZklSide *side)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("%s has no key", side->label),
 				 errdetail("Without a key, an attempt cannot recognize the copies that an interrupted one has left."),
-				 errhint("Add a primary key, or a unique index on columns that are NOT NULL. Validate a constraint that is NOT VALID.")));
+				 errhint("%s", hint_for_key(table, "Add a primary key, or a unique index on columns that are NOT NULL. "
+											"Validate a constraint that is NOT VALID."))));
 	if (purges)
 		table->columns = list_truncate(table->columns, table->nkeys);
 }
@@ -219,7 +229,8 @@ zkl_choose_destination_key(ZklSide *side, const ZklTable *source)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("%s has no unique index on the key of the source", side->label),
 				 errdetail("Without one, an attempt would repeat the copies that an interrupted one has left."),
-				 errhint("Give it the primary key of the source, or a unique index on those columns. It must not be deferrable or partial.")));
+				 errhint("%s", hint_for_key(&side->table, "Give it the primary key of the source, or a unique index on "
+											"those columns. It must not be deferrable or partial."))));
 
 	side->table.has_same_key = has_same_key(&side->table, source);
 	if (zkl_side_uses(side, ZKL_USE_OVERWRITE) && !side->table.has_same_key)

@@ -21,6 +21,8 @@
 typedef struct Rule
 {
 	int			uses;			/* to which the rule applies */
+	const char *catalog;		/* a table of another extension that the test
+								 * needs, or NULL */
 	const char *test;			/* true if the table is refused */
 	int			code;
 	const char *problem;		/* follows the label of the side */
@@ -38,6 +40,23 @@ static const Rule rules[] = {
 		.code = ERRCODE_WRONG_OBJECT_TYPE,
 		.problem = "is not a table",
 		.hint = "Name the table itself, and the server that has it, instead of a view or a foreign table.",
+	},
+	{
+		.uses = USE_ANY,
+		.catalog = "_timescaledb_catalog.hypertable",
+		.test = "EXISTS (SELECT FROM _timescaledb_catalog.hypertable h JOIN pg_namespace n ON nspname = h.schema_name "
+		"  WHERE (n.oid, h.table_name) = (c.relnamespace, c.relname))",
+		.code = ERRCODE_WRONG_OBJECT_TYPE,
+		.problem = "is a TimescaleDB hypertable, which a batch does not support",
+		.hint = "Use an ordinary or a partitioned table. To remove old rows of a hypertable, use drop_chunks.",
+	},
+	{
+		.uses = USE_ANY,
+		.catalog = "pg_catalog.pg_dist_partition",
+		.test = "EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid::oid = ANY (family))",
+		.code = ERRCODE_WRONG_OBJECT_TYPE,
+		.problem = "is a Citus table, which a batch does not support",
+		.hint = "Use an ordinary or a partitioned table that Citus does not manage.",
 	},
 	{
 		.uses = USE_ANY,
@@ -148,6 +167,26 @@ static const char *const find_broken_rule =
 "FROM " ZKL_TABLE_AND_FAMILY ", "
 "  (SELECT {source}::oid, {publications}::text[]) s (source_table, source_publications)";
 
+/* Can the role read the table with this schema and name? Unlike to_regclass(), this raises no error. */
+static const char *const can_read_catalog =
+"SELECT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace "
+"  WHERE nspname = split_part('{name}', '.', 1)::name AND relname = split_part('{name}', '.', 2)::name "
+"  AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT'))";
+
+/* Does the rule apply to the side? */
+static bool
+applies(const Rule *rule, const ZklSide *side)
+{
+	ZklRows    *has_catalog;
+
+	if (!zkl_side_uses(side, rule->uses))
+		return false;
+	if (rule->catalog == NULL)
+		return true;
+	has_catalog = zkl_side_query(side, 1, zkl_fill(can_read_catalog, "name", rule->catalog, NULL));
+	return zkl_is_true(zkl_only_value(has_catalog));
+}
+
 void
 zkl_check_table_rules(const ZklSide *side, const ZklSide *source)
 {
@@ -159,7 +198,7 @@ zkl_check_table_rules(const ZklSide *side, const ZklSide *source)
 	ZklRows    *broken;
 
 	for (int i = 0; i < lengthof(rules); i++)
-		if (zkl_side_uses(side, rules[i].uses))
+		if (applies(&rules[i], side))
 			appendStringInfo(cases, " WHEN %s THEN %d", rules[i].test, i);
 	if (source != NULL)
 		publications = quote_literal_cstr(source->table.publications);
