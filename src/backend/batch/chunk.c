@@ -17,6 +17,15 @@
  * Each side checks the definition of its table after it has locked the table. If that has changed, the
  * chunk is rolled back.
  *
+ * A table without triggers permits shortcuts. If one does not work out, it is rolled back, and the chunk takes
+ * the ordinary steps.
+ *
+ * - If the last chunk had only new rows, a plain INSERT runs while the source deletes. It fails if a copy
+ *   exists. An existing copy may count only after the deletion. Otherwise two opposite moves could each rely
+ *   on the row that the other is about to delete.
+ * - If most rows of the last chunk were present, a copy compares first, and writes only the others. A move
+ *   cannot do that, because it must wait for a transaction that deletes such a copy.
+ *
  * Copyright (c) 2026, zklock developers
  *
  *-------------------------------------------------------------------------
@@ -54,7 +63,7 @@ end_destination(const ZklChunk *chunk, ZklChunkOutcome outcome)
 static ZklChunkOutcome
 move_rows(ZklChunk *chunk)
 {
-	const ZklBatch *batch = chunk->batch;
+	ZklBatch   *batch = chunk->batch;
 	bool		is_separate = batch->destination.link != batch->source.link;
 	int			taken = chunk->rows->nrows;
 	ZklChunkOutcome outcome = zkl_destination_put(chunk, is_separate);
@@ -66,6 +75,7 @@ move_rows(ZklChunk *chunk)
 		chunk->counts.done = taken;
 	else
 		chunk->counts.refused = taken;
+	batch->forecast.are_new = outcome == ZKL_CHUNK_DONE && chunk->written == taken;
 	return outcome;
 }
 
@@ -76,22 +86,45 @@ move_rows(ZklChunk *chunk)
 static ZklChunkOutcome
 copy_rows(ZklChunk *chunk)
 {
+	ZklBatch   *batch = chunk->batch;
 	ZklBatchCounts *counts = &chunk->counts;
 	int			taken = chunk->rows->nrows;
-	ZklChunkOutcome outcome = ZKL_CHUNK_DIFFERS;
+	ZklChunkOutcome outcome = ZKL_CHUNK_DONE;
+	int			missing;
 
-	if (taken == 0)
-		return ZKL_CHUNK_DONE;
-	while (outcome == ZKL_CHUNK_DIFFERS && chunk->rows->nrows > 0)
+	if (batch->forecast.are_present && !batch->destination.table.may_run_triggers)
+		zkl_destination_skip_present(chunk);
+	missing = chunk->rows->nrows;
+	while (chunk->rows->nrows > 0)
 	{
 		outcome = zkl_destination_put(chunk, true);
 		end_destination(chunk, outcome);
-		counts->refused = taken - chunk->rows->nrows;
+		counts->refused = missing - chunk->rows->nrows;
+		if (outcome != ZKL_CHUNK_DIFFERS)
+			break;
 	}
 
 	counts->done = Min(chunk->written, chunk->rows->nrows);
-	counts->present = chunk->rows->nrows - counts->done;
+	counts->present = taken - counts->done - counts->refused;
+	batch->forecast.are_new = counts->done == taken;
+	batch->forecast.are_present = counts->present > taken / 2;
 	return outcome;
+}
+
+/* Should the destination try a plain INSERT while the source takes the rows? */
+static bool
+expects_new_rows(const ZklChunk *chunk)
+{
+	const ZklBatch *batch = chunk->batch;
+	const ZklSide *destination = &batch->destination;
+
+	if (!batch->forecast.are_new || batch->forecast.has_failed)
+		return false;
+	if (chunk->mode == ZKL_CHUNK_PROBE || chunk->rows->nrows == 0)
+		return false;
+	return zkl_side_is_remote(destination) &&
+		destination->link != batch->source.link &&
+		!destination->table.may_run_triggers;
 }
 
 /* Takes all steps, and ends the transactions. */
@@ -100,11 +133,20 @@ take_steps(ZklChunk *chunk)
 {
 	const ZklBatchRequest *request = chunk->batch->request;
 	ZklChunkOutcome outcome;
+	bool		has_copies = false;
 	int			found;
 
 	zkl_source_read(chunk);
 	found = chunk->rows->nrows;
-	outcome = zkl_source_take(chunk);
+	zkl_source_start_taking(chunk);
+	if (expects_new_rows(chunk))
+		has_copies = zkl_destination_put_new(chunk);
+	outcome = zkl_source_finish_taking(chunk);
+	if (has_copies && (outcome != ZKL_CHUNK_DONE || chunk->rows->nrows < found))
+	{
+		zkl_side_rollback(&chunk->batch->destination);
+		has_copies = false;
+	}
 	if (outcome != ZKL_CHUNK_DONE)
 	{
 		if (request->deletes)
@@ -113,15 +155,18 @@ take_steps(ZklChunk *chunk)
 	}
 	zkl_source_count_others(chunk, found);
 
-	if (!request->deletes)
-		return copy_rows(chunk);
-	if (!request->copies || chunk->rows->nrows == 0)
+	if (request->copies && !has_copies && chunk->rows->nrows > 0)
 	{
-		end_source(chunk, ZKL_CHUNK_DONE);
-		chunk->counts.done = chunk->rows->nrows;
-		return ZKL_CHUNK_DONE;
+		if (request->deletes)
+			return move_rows(chunk);
+		return copy_rows(chunk);
 	}
-	return move_rows(chunk);
+	if (has_copies)
+		end_destination(chunk, outcome);
+	if (request->deletes)
+		end_source(chunk, outcome);
+	chunk->counts.done = chunk->rows->nrows;
+	return outcome;
 }
 
 /* Adds the counts of a chunk to those of the call. */
@@ -198,6 +243,7 @@ zkl_chunk_run(ZklBatch *batch, ZklRows *keys, ZklChunkMode mode)
 	MemoryContextSwitchTo(for_rows);
 	if (result.error != NULL)
 	{
+		batch->forecast.are_new = false;
 		zkl_side_abort(&batch->source);
 		if (batch->request->copies)
 			zkl_side_abort(&batch->destination);

@@ -123,6 +123,16 @@ zkl_chunk_rows(int ncolumns)
 	return unnest_columns(ncolumns, hidden_array);
 }
 
+char *
+zkl_chunk_values(int ncolumns)
+{
+	StringInfo	columns = makeStringInfo();
+
+	for (int i = 0; i < ncolumns; i++)
+		zkl_append_item(columns, ", ", psprintf("pg_catalog.unnest(%s) AS \"zk %d\"", hidden_array(i), i));
+	return psprintf("(SELECT %s) \"zk chunk\"", columns->data);
+}
+
 /* Returns a column of the key, as the operators of its index take it. */
 static char *
 key_column(const ZklColumn *column, const char *alias)

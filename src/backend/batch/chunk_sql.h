@@ -34,6 +34,9 @@ extern char *zkl_chunk_array(int column, const char *type);
  */
 extern char *zkl_chunk_rows(int ncolumns);
 
+/* The same without the position. It is faster, because PostgreSQL does not store its rows first. */
+extern char *zkl_chunk_values(int ncolumns);
+
 /*
  * Returns FROM and the further clauses of a subquery that finds, as "t", the row of "table" with the key of the
  * chunk's row. The chunk has the columns of "source". The subquery needs the neutral settings.

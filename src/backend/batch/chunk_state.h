@@ -40,6 +40,7 @@ typedef struct ZklChunk
 	ZklRows    *rows;			/* of "read"; each step removes those that it
 								 * has no use for */
 	ZklRows    *taken;			/* the result of "take" */
+	ZklRows    *version;		/* of the source, after that */
 	ZklEffects	effects;		/* of the deletion */
 	int			written;		/* by the last insertion */
 	ZklBatchCounts counts;

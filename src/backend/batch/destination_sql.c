@@ -70,7 +70,7 @@ plain_insert(const ZklTable *table, const ZklTable *source)
 					"table", table->name,
 					"names", names->data,
 					"values", values->data,
-					"chunk", zkl_chunk_rows(list_length(source->columns)),
+					"chunk", zkl_chunk_values(list_length(source->columns)),
 					NULL);
 }
 
@@ -134,6 +134,7 @@ zkl_destination_sql(const ZklSide *destination, const ZklTable *source)
 	ZklDestinationSql sql;
 
 	sql.insert = build_insert(destination, source);
+	sql.insert_new = plain_insert(&destination->table, source);
 	sql.compare = build_compare(&destination->table, source);
 	return sql;
 }

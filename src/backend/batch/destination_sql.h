@@ -25,6 +25,7 @@ enum
 typedef struct ZklDestinationSql
 {
 	const char *insert;			/* own; returns the number of written rows */
+	const char *insert_new;		/* own; fails if a row exists */
 	const char *compare;		/* neutral */
 } ZklDestinationSql;
 

@@ -40,15 +40,54 @@ note_difference(const ZklChunk *chunk, char **difference)
 	MemoryContextSwitchTo(caller);
 }
 
+/* Makes the rows the chunk of the destination's transaction. */
+static void
+send_rows(const ZklChunk *chunk)
+{
+	const ZklSide *destination = &chunk->batch->destination;
+
+	zkl_chunk_add(destination, chunk->rows, ZKL_READ_VALUES, list_length(chunk->batch->source.table.columns));
+
+	/* After an error, a server logs all statements of that round trip. */
+	if (zkl_side_is_remote(destination))
+		zkl_side_run(destination);
+}
+
+/* Runs the added statements and the comparison. Returns its result, or NULL if the table was altered. */
+static ZklRows *
+compare_rows(const ZklBatch *batch)
+{
+	const ZklSide *destination = &batch->destination;
+	ZklRows    *different;
+	ZklRows    *version;
+
+	zkl_side_select(destination, ZKL_SETTINGS_NEUTRAL);
+	different = zkl_link_add(destination->link, ZKL_COMPARE_COLUMNS, batch->destination_sql.compare);
+	version = zkl_table_add_version(destination);
+	zkl_side_run(destination);
+	if (!zkl_table_has_version(destination, version))
+		return NULL;
+	return different;
+}
+
+/* Keeps either the rows that are in the result of the comparison, or the others. */
+static void
+keep_compared_rows(ZklRows *rows, const ZklRows *different, bool keeps_different)
+{
+	bool	   *differs = palloc0(rows->nrows + 1);
+
+	for (int row = 0; row < different->nrows; row++)
+		differs[zkl_read_position(different->values[row][ZKL_COMPARE_POSITION], rows->nrows, NULL)] = true;
+	zkl_keep_rows(rows, differs, keeps_different);
+}
+
 ZklChunkOutcome
 zkl_destination_put(ZklChunk *chunk, bool begins)
 {
 	const ZklBatch *batch = chunk->batch;
 	const ZklSide *destination = &batch->destination;
-	bool	   *differs = palloc0(chunk->rows->nrows + 1);
 	ZklRows    *written;
 	ZklRows    *different;
-	ZklRows    *version;
 
 	/*
 	 * In a shared transaction, the deletion has made all constraints
@@ -59,11 +98,7 @@ zkl_destination_put(ZklChunk *chunk, bool begins)
 	else
 		(void) zkl_link_add(destination->link, 0, "SET CONSTRAINTS ALL DEFERRED");
 	zkl_side_select(destination, ZKL_SETTINGS_OWN);
-	zkl_chunk_add(destination, chunk->rows, ZKL_READ_VALUES, list_length(batch->source.table.columns));
-
-	/* After an error, a server logs all statements of that round trip. */
-	if (zkl_side_is_remote(destination))
-		zkl_side_run(destination);
+	send_rows(chunk);
 	if (begins)
 		zkl_present_token(batch, destination);
 	written = zkl_link_add(destination->link, 1, batch->destination_sql.insert);
@@ -71,22 +106,75 @@ zkl_destination_put(ZklChunk *chunk, bool begins)
 	zkl_side_separate(destination);
 	if (destination->table.may_run_triggers)
 		(void) zkl_finish_triggers(destination);
-	zkl_side_select(destination, ZKL_SETTINGS_NEUTRAL);
-	different = zkl_link_add(destination->link, ZKL_COMPARE_COLUMNS, batch->destination_sql.compare);
-	version = zkl_table_add_version(destination);
-	zkl_side_run(destination);
 
-	if (!zkl_table_has_version(destination, version))
+	different = compare_rows(batch);
+	if (different == NULL)
 		return ZKL_CHUNK_ALTERED;
 	chunk->written = (int) zkl_only_number(written);
 	if (different->nrows == 0)
 		return ZKL_CHUNK_DONE;
 	if (batch->counts.refused == 0 && chunk->counts.refused == 0 && chunk->mode == ZKL_CHUNK_COMMIT)
 		note_difference(chunk, different->values[0]);
-	for (int row = 0; row < different->nrows; row++)
-		differs[zkl_read_position(different->values[row][ZKL_COMPARE_POSITION], chunk->rows->nrows, NULL)] = true;
-	zkl_keep_rows(chunk->rows, differs, false);
+	keep_compared_rows(chunk->rows, different, false);
 	return ZKL_CHUNK_DIFFERS;
+}
+
+/* The same with a plain INSERT. Returns true if all copies are equal. */
+static bool
+insert_new_rows(ZklChunk *chunk)
+{
+	const ZklBatch *batch = chunk->batch;
+	const ZklSide *destination = &batch->destination;
+	ZklRows    *different;
+
+	zkl_side_begin(destination);
+	zkl_side_select(destination, ZKL_SETTINGS_OWN);
+	send_rows(chunk);
+	zkl_present_token(batch, destination);
+	(void) zkl_link_add(destination->link, 0, batch->destination_sql.insert_new);
+	zkl_add_constraint_check(destination);
+	different = compare_rows(batch);
+	return different != NULL && different->nrows == 0;
+}
+
+/* An error of the other server leaves nothing to free in this one, so it needs no subtransaction. */
+bool
+zkl_destination_put_new(ZklChunk *chunk)
+{
+	MemoryContext caller = CurrentMemoryContext;
+	const ZklSide *destination = &chunk->batch->destination;
+	volatile bool are_equal = false;
+
+	PG_TRY();
+	{
+		are_equal = insert_new_rows(chunk);
+	}
+	PG_CATCH();
+	{
+		if (!zkl_is_data_error(geterrcode()) || destination->link->running == ZKL_TASK_CONTROL)
+			PG_RE_THROW();
+		MemoryContextSwitchTo(caller);
+		FlushErrorState();
+		chunk->batch->forecast.has_failed = true;
+	}
+	PG_END_TRY();
+	if (!are_equal)
+		zkl_side_abort(destination);
+	return are_equal;
+}
+
+void
+zkl_destination_skip_present(ZklChunk *chunk)
+{
+	const ZklSide *destination = &chunk->batch->destination;
+	ZklRows    *different;
+
+	zkl_side_begin(destination);
+	send_rows(chunk);
+	different = compare_rows(chunk->batch);
+	zkl_side_commit(destination);
+	if (different != NULL)
+		keep_compared_rows(chunk->rows, different, true);
 }
 
 /*

@@ -116,6 +116,14 @@ zkl_side_run(const ZklSide *side)
 	zkl_side_at_fault = NULL;
 }
 
+void
+zkl_side_send(const ZklSide *side)
+{
+	zkl_side_at_fault = side;
+	zkl_link_send(side->link);
+	zkl_side_at_fault = NULL;
+}
+
 ZklRows *
 zkl_side_query(const ZklSide *side, int ncolumns, const char *sql)
 {

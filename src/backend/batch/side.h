@@ -73,7 +73,10 @@ zkl_side_is_remote(const ZklSide *side)
 /* Runs the statements that were added to the side's link. */
 extern void zkl_side_run(const ZklSide *side);
 
-/* The same with one more statement. Returns its result. */
+/* Starts them, as zkl_link_send() does. */
+extern void zkl_side_send(const ZklSide *side);
+
+/* zkl_side_run() with one more statement. Returns its result. */
 extern ZklRows *zkl_side_query(const ZklSide *side, int ncolumns, const char *sql);
 
 /*

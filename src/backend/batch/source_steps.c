@@ -192,25 +192,32 @@ add_selection(ZklChunk *chunk)
 	return version;
 }
 
-ZklChunkOutcome
-zkl_source_take(ZklChunk *chunk)
+void
+zkl_source_start_taking(ZklChunk *chunk)
 {
 	const ZklBatch *batch = chunk->batch;
 	const ZklSide *source = &batch->source;
-	ZklRows    *version;
-	char	  **taken;
 
 	if (source->table.has_places)
 		zkl_chunk_add(source, chunk->rows, ZKL_READ_PLACE, 1);
 	else
 		zkl_chunk_add(source, chunk->rows, ZKL_READ_VALUES, source->table.nkeys);
 	if (batch->request->deletes)
-		version = add_deletion(chunk);
+		chunk->version = add_deletion(chunk);
 	else
-		version = add_selection(chunk);
-	zkl_side_run(source);
+		chunk->version = add_selection(chunk);
+	zkl_side_send(source);
+}
 
-	if (!zkl_table_has_version(source, version))
+ZklChunkOutcome
+zkl_source_finish_taking(ZklChunk *chunk)
+{
+	const ZklBatch *batch = chunk->batch;
+	const ZklSide *source = &batch->source;
+	char	  **taken;
+
+	zkl_side_run(source);
+	if (!zkl_table_has_version(source, chunk->version))
 		return ZKL_CHUNK_ALTERED;
 	taken = chunk->taken->values[0];
 	zkl_refuse_hazard(source, zkl_hazard_of(&batch->source_sql, taken[ZKL_TAKE_VERDICT]));

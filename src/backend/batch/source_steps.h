@@ -15,8 +15,12 @@
 /* Begins the transaction, and reads the rows. Drops the keys that do not fit into the chunk. */
 extern void zkl_source_read(ZklChunk *chunk);
 
-/* Keeps the rows that meet the condition. A copy then ends its transaction, and the others delete those rows. */
-extern ZklChunkOutcome zkl_source_take(ZklChunk *chunk);
+/*
+ * These keep the rows that meet the condition. A copy then ends its transaction, and the others delete those
+ * rows. Between the two calls, the batch can use a destination that has its own link.
+ */
+extern void zkl_source_start_taking(ZklChunk *chunk);
+extern ZklChunkOutcome zkl_source_finish_taking(ZklChunk *chunk);
 
 /* Counts the keys whose rows were not taken. The read has found that many rows, and skipped the locked ones. */
 extern void zkl_source_count_others(ZklChunk *chunk, int found);

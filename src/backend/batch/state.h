@@ -68,6 +68,15 @@ typedef struct ZklBlockedRows
 	int64		rows;			/* of those */
 } ZklBlockedRows;
 
+/* What the last chunks suggest about the next one. chunk.c describes the shortcuts. */
+typedef struct ZklForecast
+{
+	bool		are_new;		/* the destination has none of the rows */
+	bool		are_present;	/* it has most of them */
+	bool		are_in_use;		/* the application changes or locks them */
+	bool		has_failed;		/* a shortcut has caused an error */
+} ZklForecast;
+
 typedef struct ZklBatch
 {
 	const ZklBatchRequest *request;
@@ -82,6 +91,7 @@ typedef struct ZklBatch
 	ZklKeyList	keys;
 
 	ZklBatchCounts counts;
+	ZklForecast forecast;
 	ZklBadRows	bad;
 	ZklBlockedRows blocked;
 	const char *difference;		/* describes the first copy that differs */
