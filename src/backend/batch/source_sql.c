@@ -335,6 +335,30 @@ build_take(const Builder *builder)
 	return zkl_fill(take_rows, "rows", take_matching_rows(builder, columns), "verdict", verdict, NULL);
 }
 
+/* Returns the statement "purge". One scan of an index finds an array of keys faster than a join does. */
+static char *
+build_purge(const Builder *builder)
+{
+	const ZklTable *table = &builder->source->table;
+	const ZklColumn *key = zkl_column_at(table, 0);
+	char	   *rows = psprintf("USING %s WHERE %s", builder->chunk, builder->match);
+
+	if (table->nkeys == 1 && key->has_array_type && !table->is_partitioned)
+		rows = zkl_fill("WHERE {table}.{column}::{type} {equals} ANY ({keys}{collate}) AND {condition}",
+						"table", table->name,
+						"column", key->name,
+						"type", key->operand_type,
+						"equals", key->equals,
+						"keys", psprintf("%s::%s[]", zkl_chunk_array(0, key->type), key->operand_type),
+						"collate", key->collate,
+						"condition", builder->condition,
+						NULL);
+	return zkl_fill("WITH " TAKEN " AS (DELETE FROM {table} {rows} RETURNING 1) SELECT pg_catalog.count(*) FROM " TAKEN,
+					"table", table->name,
+					"rows", rows,
+					NULL);
+}
+
 bool
 zkl_has_subquery(const char *condition)
 {
@@ -387,6 +411,8 @@ zkl_source_sql(const ZklSide *source, bool copies, const char *condition)
 	if (zkl_side_uses(source, ZKL_USE_DELETE) && table->has_delete_triggers)
 		add_kept_rows_hazard(&builder);
 	sql->take = build_take(&builder);
+	if (!copies)
+		sql->purge = build_purge(&builder);
 	return *sql;
 }
 

@@ -51,6 +51,9 @@ typedef struct ZklSourceSql
 
 	/* For a chunk of keys: */
 	const char *read;			/* neutral; locks the rows, and returns them */
+	const char *purge;			/* own; deletes the rows that meet the
+								 * condition without skipping locked ones, and
+								 * counts them */
 	const char *remaining;		/* own; counts those that meet the condition */
 
 	/* For a chunk of the places that were read, or else of their keys: */
