@@ -247,13 +247,19 @@ pre_commit_last(void)
 }
 
 static void
-end_transaction(void)
+end_transaction(bool committed)
 {
 	bool		relied = zkl_guard.relying;
 	bool		was_doomed = zkl_guard.doom != ZKL_LOSS_NONE || zkl_guard.timer_found;
 	ZklTime		found_at = zkl_guard.found_at;
 
-	/* first of all: from here on the timer's handler does nothing */
+	/* the handler would otherwise take the backend for an idle holder */
+	if (committed && zkl_nheld_entries > 0 && zkl_guard.nesting == 0)
+		zkl_owe_result();
+	else
+		zkl_guard.owes_result = false;
+
+	/* from here on the timer's handler does nothing else */
 	zkl_guard.relying = false;
 	zkl_undecide();
 	zkl_guard.did_work = zkl_guard.committed_elsewhere = false;
@@ -276,6 +282,8 @@ end_transaction(void)
 		Assert(zkl_guard.signal != 0);
 		if (!relied)
 			zkl_guard.epoch = zkl_word_epoch(pg_atomic_read_u64(&zkl_shared->lease));
+		if (committed)
+			zkl_timer_spare_return();
 		zkl_guard.relying = true;
 		zkl_guard.did_work = true;
 
@@ -289,7 +297,8 @@ end_transaction(void)
 			zkl_guard.timer_found = zkl_guard.swallowed = true;
 			zkl_guard.found_at = found_at;
 		}
-		zkl_timer_arm();
+		if (!zkl_guard.owes_result)
+			zkl_timer_arm();
 	}
 	else if (zkl_nheld_entries > 0 && zkl_guard.nesting == 0)
 		zkl_watch_idle_holder();
@@ -318,7 +327,7 @@ on_xact_first(XactEvent event, void *arg)
 				elsewhere = zkl_guard.committed_elsewhere;
 			}
 			/* others may take their time over it */
-			end_transaction();
+			end_transaction(false);
 			zkl_guard.committed_elsewhere = elsewhere;
 			break;
 		default:
@@ -339,7 +348,7 @@ on_resource_release(ResourceReleasePhase phase, bool is_commit, bool is_top_leve
 {
 	if (phase == RESOURCE_RELEASE_AFTER_LOCKS && is_commit && is_top_level &&
 		CurrentResourceOwner == TopTransactionResourceOwner)
-		end_transaction();
+		end_transaction(true);
 }
 
 /*
@@ -373,7 +382,7 @@ on_xact_last(XactEvent event, void *arg)
 		case XACT_EVENT_PARALLEL_COMMIT:
 		case XACT_EVENT_PREPARE:
 			if (!ends_after_locks)
-				end_transaction();
+				end_transaction(true);
 			break;
 		case XACT_EVENT_PRE_PREPARE:
 			if (zkl_nholds > 0 || zkl_guard.doom != ZKL_LOSS_NONE)

@@ -91,6 +91,9 @@ typedef struct ZklGuard
 										 * SIGINT */
 	volatile sig_atomic_t dying;	/* it decided for FATAL */
 	ZklTime		found_at;
+	volatile sig_atomic_t owes_result;	/* a commit has succeeded, and no
+										 * statement has begun since */
+	ZklTime		committed_at;	/* the time of that commit */
 	volatile sig_atomic_t exempt;	/* the client's statement passes in any
 									 * case */
 	volatile sig_atomic_t timer_armed;
@@ -109,6 +112,15 @@ zkl_is_concerned(void)
 	return zkl_nholds > 0 || zkl_guard.doom != ZKL_LOSS_NONE || zkl_guard.timer_found;
 }
 
+/* A commit has succeeded, and the client has yet to hear that. */
+static inline void
+zkl_owe_result(void)
+{
+	zkl_guard.committed_at = zkl_now();
+	pg_compiler_barrier();
+	zkl_guard.owes_result = true;
+}
+
 /* doom.c */
 /* Is "margin" of the lease left, and no lock lost? Dooms the transaction if not. */
 extern bool zkl_still_good(ZklTime margin);
@@ -119,6 +131,7 @@ extern void zkl_raise_doom(void);
 
 /* timer.c */
 extern void zkl_timer_arm(void);
+extern void zkl_timer_spare_return(void);
 extern void zkl_watch_idle_holder(void);
 extern void zkl_idle_loss_changed(void);
 extern void zkl_forget_next_cancel(void);

@@ -142,10 +142,25 @@ has_no_way_back(Node *stmt)
 	}
 }
 
+/*
+ * The first statement after a commit begins, so the commit's result is ahead of any error. A
+ * disconnection that has waited for that is due now, even if the statement releases the lock.
+ */
+static pg_noinline void
+follow_commit(void)
+{
+	zkl_guard.owes_result = false;
+	zkl_watch_idle_holder();
+	if (zkl_guard.dying)
+		CHECK_FOR_INTERRUPTS();
+}
+
 /* A statement begins, or a portal goes on, that is not exempt. */
 static void
 begin_statement(void)
 {
+	if (zkl_guard.owes_result)
+		follow_commit();
 	if (zkl_guard.timer_found || zkl_guard.doom != ZKL_LOSS_NONE)
 		zkl_guard_check_doom();
 	if (zkl_nholds == 0)
@@ -211,6 +226,8 @@ convert_error(MemoryContext context)
 void
 zkl_enter_level(void)
 {
+	if (zkl_guard.owes_result)
+		follow_commit();
 	zkl_guard.travelling = false;
 	if (!zkl_guard.dying)
 		zkl_guard.aborted = ZKL_LOSS_NONE;
@@ -398,6 +415,19 @@ guard_ExecutorFinish(QueryDesc *queryDesc)
 	zkl_leave_level();
 }
 
+/*
+ * The client's procedure returns, and has run no statement since a commit during which a lock was lost.
+ * If it has written nothing either, all its work is committed, and the call must succeed.
+ */
+static void
+return_after_commit(void)
+{
+	if (zkl_guard.timer_found || zkl_guard.doom != ZKL_LOSS_NONE || zkl_has_written())
+		return;
+	zkl_guard.relying = false;
+	zkl_guard.did_work = false;
+}
+
 static const char *utility_source = NULL;
 
 const char *
@@ -419,6 +449,7 @@ guard_ProcessUtility(PlannedStmt *pstmt, const char *queryString, bool readOnlyT
 	/* the statement may be gone when a procedure has ended its transaction */
 	volatile bool commits = IsA(stmt, TransactionStmt) &&
 		((TransactionStmt *) stmt)->kind == TRANS_STMT_COMMIT;
+	volatile bool is_procedure = IsA(stmt, CallStmt) || IsA(stmt, DoStmt);
 	volatile bool two_phase = zkl_is_two_phase(stmt);
 	volatile bool discard_all = IsA(stmt, DiscardStmt) &&
 		((DiscardStmt *) stmt)->target == DISCARD_ALL;
@@ -477,6 +508,8 @@ guard_ProcessUtility(PlannedStmt *pstmt, const char *queryString, bool readOnlyT
 	zkl_guard.statement = around;
 	utility_source = source_around;
 	zkl_writers_running -= copy_from;
+	if (is_procedure && zkl_guard.owes_result && zkl_guard.nesting == 1)
+		return_after_commit();
 	zkl_leave_level();
 	if (commits && zkl_guard.nesting == 0)
 	{

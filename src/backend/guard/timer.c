@@ -17,6 +17,7 @@
 #include <signal.h>
 #include <time.h>
 
+#include "libpq/libpq.h"
 #include "storage/ipc.h"
 #include "utils/backend_status.h"
 
@@ -33,6 +34,10 @@
 /* While a doomed statement goes on: cancel it again, and end it by FATAL after. */
 #define DOOM_PERIOD_MS		100
 #define DOOM_PATIENCE		ZKL_MS(1000)
+
+/* After a commit, look this often whether its result is sent, and wait this long for the client. */
+#define RESULT_PERIOD_MS	10
+#define RESULT_PATIENCE		ZKL_MS(500)
 
 /* A program that handles SIGINT has this long before it gets the next one. */
 #define INTERRUPT_PERIOD	ZKL_MS(1000)
@@ -286,6 +291,25 @@ set_timer_within(long ms, ZklTime now)
 }
 
 /*
+ * Is the result of a successful commit still on its way to the client? An error in its place would tell
+ * the client to repeat committed work. A client that does not read, or sends no Sync, has a limited time.
+ */
+static bool
+result_is_on_its_way(ZklTime now)
+{
+	bool		waits_to_read = *my_wait_event_info == WAIT_EVENT_CLIENT_READ;
+
+	/* A wait for a lock is one of the next statement's parser. */
+	if (!zkl_guard.owes_result || MyProcPort == NULL || MyProc->waitLock != NULL)
+		return false;
+	if (waits_to_read && !pq_is_send_pending())
+		return false;
+	if (waits_to_read || waits_to_send())
+		return now - zkl_guard.committed_at < RESULT_PATIENCE;
+	return true;
+}
+
+/*
  * Is the backend in a state in which no error would tell its client of a loss?
  *
  * A transaction that relies on a lock fails, unless the backend waits for the client. The wait event
@@ -317,6 +341,8 @@ zkl_watch_idle_holder(void)
 	now = zkl_now();
 	if (now < deadline && !held_entry_is_lost())
 		set_timer_within(Min((deadline - now) / 1000 + 1, TIMER_PERIOD_MS), now);
+	else if (result_is_on_its_way(now))
+		set_timer_within(RESULT_PERIOD_MS, now);
 	else if (no_error_would_tell())
 	{
 		zkl_terminate_soon();
@@ -404,6 +430,19 @@ zkl_timer_arm(void)
 	if (zkl_guard.signal == 0)
 		create_timer();
 	set_timer_within(ms, now);
+}
+
+/*
+ * A commit inside a statement has succeeded. If a lock was lost meanwhile, give a procedure one period of
+ * the timer to return. Any further statement of it fails at its start.
+ */
+void
+zkl_timer_spare_return(void)
+{
+	if (!handler_sees_trouble(pg_atomic_read_u64(&zkl_shared->lease), zkl_now()))
+		return;
+	zkl_owe_result();
+	set_timer(DOOM_PERIOD_MS);
 }
 
 /* Apply a new value of zklock.idle_loss to the locks that are held. A holder has created its timer. */
