@@ -31,7 +31,8 @@ CREATE TRIGGER guard AFTER INSERT OR UPDATE OR DELETE ON orders
 CREATE TRIGGER guard_truncate BEFORE TRUNCATE ON orders
     EXECUTE FUNCTION public.zk_fence_guard('all-tenants');
 
--- Copy both triggers to the partitions and children that lack them. Repeat this after you add one.
+-- Copy both triggers to the partitions and children that lack them. Let the tables' owners execute the
+-- function, or they could not add a partition. Repeat this after you add a table, or change an owner.
 DO $$
 DECLARE
     guarded regclass := 'orders';
@@ -44,6 +45,10 @@ BEGIN
         FROM tree JOIN pg_class c ON c.oid = member, pg_trigger t
         WHERE tgrelid = guarded AND (tgname = 'guard' OR (tgname = 'guard_truncate' AND relkind <> 'f'))
             AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = member AND tgname = t.tgname)
+        UNION
+        SELECT format('GRANT EXECUTE ON FUNCTION %s TO %s', tgfoid::regprocedure, relowner::regrole)
+        FROM tree JOIN pg_class c ON c.oid = member, pg_trigger
+        WHERE tgrelid = guarded AND tgname = 'guard' AND NOT has_function_privilege(relowner, tgfoid, 'EXECUTE')
     LOOP
         EXECUTE command;
     END LOOP;

@@ -87,6 +87,25 @@ foreach my $side (sort keys %node)
 	is($session->query("CREATE TRIGGER old AFTER UPDATE ON orders REFERENCING NEW TABLE new_rows EXECUTE FUNCTION tenant_guard(); $unguarded") =~ /^orders\|orders\|old$/m,
 		1, "$side: a guard with the transition table of a partitioned table is listed");
 
+	# The installer is not the owner. A row guard is copied with the privileges of the role that adds a partition.
+	$create->('CREATE ROLE "App"; CREATE ROLE heir; CREATE ROLE outsider; GRANT ALL ON SCHEMA "My shop" TO "App", heir; SET ROLE "App";',
+		$by_day, 'RESET ROLE;', $example);
+	my $as = sub { return $session->query("BEGIN; SET LOCAL ROLE $_[0]; $_[1]; ROLLBACK") =~ /ERROR:  (\w{5})/ ? $1 : 'ok'; };
+	my $partition = 'CREATE TABLE early PARTITION OF orders FOR VALUES IN (1)';
+	foreach my $add ($partition, 'CREATE TABLE early (LIKE orders); ALTER TABLE orders ATTACH PARTITION early FOR VALUES IN (1)')
+	{
+		is($as->('"App"', "$add; INSERT INTO early VALUES (1, 1)"), 'ZK004', "$side: the owner adds a guarded partition: $add");
+	}
+	is($session->query('ALTER TABLE orders OWNER TO heir; ALTER TABLE late OWNER TO heir;' . $copy_triggers) . $as->('heir', $partition),
+		'ok', "$side: so does a new owner, after the example's last statement");
+	is($session->query(q{SELECT has_function_privilege('outsider', 'tenant_guard()', 'EXECUTE')}), 'f', "$side: other roles lack the function");
+	$session->query(q{CREATE TRIGGER constant BEFORE TRUNCATE OR DELETE ON orders EXECUTE FUNCTION zk_fence_guard('r')});
+	is($as->('heir', $partition), 'ok', "$side: a statement guard needs no privilege");
+	$session->query(q{CREATE TRIGGER by_column BEFORE INSERT ON orders FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('r', 'amount')});
+	is($as->('heir', $partition), '42501', "$side: a row guard of zklock does");
+	$session->query(q{SELECT zk_grant('heir', 'fence')});
+	is($as->('heir', $partition), 'ok', "$side: and the level fence has it");
+
 	$create->('CREATE FOREIGN DATA WRAPPER nothing; CREATE SERVER far FOREIGN DATA WRAPPER nothing;', $by_day,
 		'CREATE FOREIGN TABLE early PARTITION OF orders FOR VALUES IN (1) SERVER far;', $example);
 	is($session->query($unguarded), 'early|orders|guard_truncate', "$side: a foreign partition lacks only the guard for TRUNCATE");
