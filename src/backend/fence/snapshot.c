@@ -36,12 +36,12 @@
 #include "replication/logicalworker.h"
 #include "storage/procarray.h"
 #include "tcop/pquery.h"
-#include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/relcache.h"
 #include "utils/snapmgr.h"
 
 #include "backend/expression.h"
+#include "backend/fence/computed.h"
 #include "backend/fence/outdated.h"
 #include "backend/fence/snapshot.h"
 #include "backend/guard/guard.h"
@@ -161,8 +161,8 @@ zkl_is_after_transaction_snapshot(TransactionId xid)
 /*
  * Is there a guard on the table for this resource? One of the extension that "function" is of.
  *
- * The catalog does not show which names a trigger function computes, or what it calls. It must be STABLE
- * to be a guard, which few others are. So any such trigger counts if the resource has a computed guard.
+ * The catalog does not show which names a trigger function computes. So any guard with a computed name
+ * counts if the resource has one.
  */
 static bool
 is_guarded(Oid table, const char *resource, Oid function, int how)
@@ -183,7 +183,7 @@ is_guarded(Oid table, const char *resource, Oid function, int how)
 		guarded = trigger->tgnargs > 0 && strcmp(trigger->tgargs[0], resource) == 0 &&
 			getExtensionOfObject(ProcedureRelationId, trigger->tgfoid) ==
 			getExtensionOfObject(ProcedureRelationId, function);
-		guarded |= (how & ZKL_PASS_COMPUTED) != 0 && func_volatile(trigger->tgfoid) != PROVOLATILE_VOLATILE;
+		guarded |= (how & ZKL_PASS_COMPUTED) != 0 && zkl_is_computed_guard(trigger);
 	}
 	FreeTriggerDesc(triggers);
 	return guarded;

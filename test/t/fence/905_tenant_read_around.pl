@@ -39,6 +39,23 @@ CREATE FUNCTION limits_guard() RETURNS trigger STABLE LANGUAGE plpgsql AS $$ BEG
 CREATE TRIGGER guard AFTER UPDATE ON limits FOR EACH ROW EXECUTE FUNCTION limits_guard();
 CREATE TRIGGER guard BEFORE INSERT ON outbox FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('mail');
 
+-- Guards that reach it in other ways.
+CREATE TABLE parsed AS TABLE limits;
+CREATE TABLE generic AS TABLE limits;
+CREATE SCHEMA util;
+CREATE FUNCTION util."Require (it)"(tenant int) RETURNS int STABLE BEGIN ATOMIC SELECT 1 FROM REQUIRE_TENANT(tenant); END;
+CREATE FUNCTION parsed_guard() RETURNS trigger STABLE LANGUAGE plpgsql AS $$ BEGIN PERFORM util."Require (it)" (OLD.tenant); RETURN NEW; END $$;
+CREATE TRIGGER guard BEFORE UPDATE ON parsed FOR EACH ROW EXECUTE FUNCTION parsed_guard();
+CREATE FUNCTION call_it() RETURNS trigger STABLE LANGUAGE plpgsql AS $$ BEGIN EXECUTE format('SELECT %s(1)', TG_ARGV[0]); RETURN NEW; END $$;
+CREATE TRIGGER guard BEFORE UPDATE ON generic FOR EACH ROW EXECUTE FUNCTION call_it('public.Require_Tenant');
+
+-- STABLE triggers that are no guards. The function of one is recursive.
+CREATE TABLE touched AS TABLE limits;
+CREATE FUNCTION depth(n int) RETURNS int STABLE LANGUAGE plpgsql AS $$ BEGIN RETURN CASE WHEN n > 0 THEN depth(n - 1) END; END $$;
+CREATE FUNCTION touch() RETURNS trigger STABLE LANGUAGE plpgsql AS $$ BEGIN NEW.balance := depth(2); RETURN NEW; END $$;
+CREATE TRIGGER touch BEFORE UPDATE ON touched FOR EACH ROW EXECUTE FUNCTION touch();
+CREATE TRIGGER validate AFTER UPDATE ON touched FOR EACH ROW EXECUTE FUNCTION call_it('depth');
+
 CREATE FUNCTION write(command text, n int) RETURNS int LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM pg_advisory_xact_lock(1);
@@ -65,7 +82,7 @@ sub around
 # Each statement has the outcome with the library preloaded, and without.
 my $update = 'UPDATE orders SET balance = $1';
 my @cases = (
-	(map { [ around($_, $update), 40001, 40001 ] } qw(orders first report limits)),
+	(map { [ around($_, $update), 40001, 40001 ] } qw(orders first report limits parsed generic)),
 	[ around('orders', 'UPDATE first SET balance = $1'), 40001, 40001 ],
 	[ around('orders', 'UPDATE limits SET balance = $1'), 40001, 40001 ],
 	[ around('orders', 'INSERT INTO orders VALUES (1, $1)'), 40001, 40001 ],
@@ -74,7 +91,7 @@ my @cases = (
 	[ 'DO $do$ BEGIN ' . around('orders', $update) =~ s/^SELECT/PERFORM/r . '; END $do$', 40001, 'ok' ],
 
 	# These read nothing that the resource guards.
-	[ around('lookup', $update), 'ok', 'ok' ],
+	(map { [ around($_, $update), 'ok', 'ok' ] } qw(lookup touched)),
 	[ 'INSERT INTO requests VALUES (1)', 'ok', 'ok' ],
 	[ around('orders', 'INSERT INTO outbox VALUES ($1)', 'mail'), 'ok', 'ok' ]);
 

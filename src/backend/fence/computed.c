@@ -1,0 +1,152 @@
+/*-------------------------------------------------------------------------
+ *
+ * computed.c
+ *	  Recognize a guard with a computed name.
+ *
+ * The catalog does not record what a function in a procedural language calls, so this file reads its source.
+ * A name before a parenthesis stands for all functions of that name, in any schema. The search therefore
+ * finds too much rather than too little. It runs only for a snapshot that has missed a former holder.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/htup_details.h"
+#include "access/transam.h"
+#include "catalog/pg_proc.h"
+#include "miscadmin.h"
+#include "parser/scansup.h"
+#include "utils/builtins.h"
+#include "utils/catcache.h"
+#include "utils/lsyscache.h"
+#include "utils/syscache.h"
+
+#include "backend/fence/computed.h"
+#include "common/compat.h"
+
+#define REQUIRE "zk_fence_require"
+
+/* Adds a function to the List that "functions" points to, unless it is built in. Returns false. */
+static bool
+add_function(Oid function, void *functions)
+{
+	List	  **list = functions;
+
+	if (function >= FirstNormalObjectId)
+		*list = list_append_unique_oid(*list, function);
+	return false;
+}
+
+/* Adds all functions with a name. */
+static void
+add_named(List **functions, const char *name)
+{
+	CatCList   *found;
+
+	if (strlen(name) >= NAMEDATALEN)
+		return;
+	found = SearchSysCacheList1(PROCNAMEARGSNSP, CStringGetDatum(name));
+	for (int i = 0; i < found->n_members; i++)
+		(void) add_function(((Form_pg_proc) GETSTRUCT(&found->members[i]->tuple))->oid, functions);
+	ReleaseSysCacheList(found);
+}
+
+/* Can an identifier without quotes contain this byte? */
+static bool
+is_in_identifier(char byte)
+{
+	return isalnum((unsigned char) byte) || byte == '_' || byte == '$' || IS_HIGHBIT_SET(byte);
+}
+
+/* Adds the functions whose name ends before "end" in a text. */
+static void
+add_name_before(List **functions, const char *text, const char *end)
+{
+	const char *start;
+
+	while (end > text && isspace((unsigned char) end[-1]))
+		end--;
+	if (end > text && end[-1] == '"')
+	{
+		end--;
+		for (start = end; start > text && start[-1] != '"';)
+			start--;
+		add_named(functions, pnstrdup(start, end - start));
+		return;
+	}
+	for (start = end; start > text && is_in_identifier(start[-1]);)
+		start--;
+	add_named(functions, downcase_identifier(start, (int) (end - start), false, true));
+}
+
+/* Returns true if a text names zk_fence_require. Otherwise it adds the functions that the text calls. */
+static bool
+read_text(List **functions, const char *text)
+{
+	if (strstr(downcase_identifier(text, (int) strlen(text), false, false), REQUIRE) != NULL)
+		return true;
+	for (const char *at = strchr(text, '('); at != NULL; at = strchr(at + 1, '('))
+		add_name_before(functions, text, at);
+	return false;
+}
+
+/* Adds the functions that a parsed SQL body calls. Returns false. */
+static bool
+read_tree(Node *node, void *functions)
+{
+	if (node == NULL)
+		return false;
+	if (IsA(node, Query))
+		return query_tree_walker((Query *) node, read_tree, functions, 0);
+	(void) check_functions_in_node(node, add_function, functions);
+	return expression_tree_walker(node, read_tree, functions);
+}
+
+/* Returns true if a function is zk_fence_require, or names it. Otherwise it adds those that the function calls. */
+static bool
+read_function(List **functions, Oid function)
+{
+	HeapTuple	tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
+	bool		found;
+	bool		isnull;
+	Datum		body;
+
+	if (!HeapTupleIsValid(tuple))
+		return false;
+	found = strcmp(NameStr(((Form_pg_proc) GETSTRUCT(tuple))->proname), REQUIRE) == 0;
+	body = SysCacheGetAttr(PROCOID, tuple, Anum_pg_proc_prosrc, &isnull);
+	if (!found && !isnull)
+		found = read_text(functions, TextDatumGetCString(body));
+	body = SysCacheGetAttr(PROCOID, tuple, Anum_pg_proc_prosqlbody, &isnull);
+	if (!isnull)
+		(void) read_tree(stringToNode(TextDatumGetCString(body)), functions);
+	ReleaseSysCache(tuple);
+	return found;
+}
+
+bool
+zkl_is_computed_guard(const Trigger *trigger)
+{
+	List	   *functions = list_make1_oid(trigger->tgfoid);
+
+	if (func_volatile(trigger->tgfoid) == PROVOLATILE_VOLATILE)
+		return false;
+
+	/* A generic trigger function takes a call, or the name of a function. */
+	for (int i = 0; i < trigger->tgnargs; i++)
+	{
+		if (read_text(&functions, psprintf("%s(", trigger->tgargs[i])))
+			return true;
+	}
+
+	/* The list grows meanwhile, but has each function only once. */
+	for (int i = 0; i < list_length(functions); i++)
+	{
+		CHECK_FOR_INTERRUPTS();
+		if (read_function(&functions, list_nth_oid(functions, i)))
+			return true;
+	}
+	return false;
+}
