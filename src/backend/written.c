@@ -452,9 +452,9 @@ may_be_dblink(Oid function)
 	return may_be;
 }
 
-/* A function of extension dblink is about to be called: nobody knows what it is told. */
-static pg_noinline void
-note_user_function(Oid function)
+/* Returns the place in known_functions that describes a function. */
+static pg_noinline int
+look_up_function(Oid function)
 {
 	int			place = function % KNOWN_FUNCTIONS;
 
@@ -478,18 +478,26 @@ note_user_function(Oid function)
 		if (name != NULL)
 			pfree(name);
 	}
-	if (!known_functions[place].is_dblink)
-		return;
-	zkl_written_elsewhere = ZKL_WRITTEN_FAR;
-	zkl_unnamed_dblink_connects += known_functions[place].connects_unnamed;
+	return place;
 }
 
-/* Most statements call built-in functions only, so the lookup is kept out of line. */
+bool
+zkl_connects_unnamed_dblink(Oid function)
+{
+	if (function < FirstNormalObjectId || !IsTransactionState())
+		return false;
+	return known_functions[look_up_function(function)].connects_unnamed;
+}
+
+/*
+ * Nobody knows what a function of extension dblink is told. Most statements call built-in functions
+ * only, so the lookup is kept out of line.
+ */
 void
 zkl_written_note_function(Oid function)
 {
 	if (function == F_PG_NOTIFY)
 		notified = true;
-	else if (function >= FirstNormalObjectId)
-		note_user_function(function);
+	else if (function >= FirstNormalObjectId && known_functions[look_up_function(function)].is_dblink)
+		zkl_written_elsewhere = ZKL_WRITTEN_FAR;
 }

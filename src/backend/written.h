@@ -85,7 +85,10 @@ extern void zkl_written_note_notify(void);
 /* A foreign data wrapper was used for the first time, and may have registered callbacks: see commit.c. */
 extern bool zkl_written_new_wrapper;
 
-/* Counts the calls of dblink_connect without a name. dblink does not show that connection. */
+/* Is this dblink_connect or dblink_connect_u, without a name for the connection? */
+extern bool zkl_connects_unnamed_dblink(Oid function);
+
+/* Counts the successful calls of those functions. dblink does not show that connection. */
 extern uint64 zkl_unnamed_dblink_connects;
 
 /* The transaction is over. */

@@ -543,6 +543,9 @@ guard_needs_fmgr(Oid function)
 
 	if (prev_needs_fmgr && prev_needs_fmgr(function))
 		return true;
+	/* only this hook shows that a call was executed, and has succeeded */
+	if (zkl_connects_unnamed_dblink(function))
+		return true;
 	if (zkl_guard.nesting > 0 || !zkl_is_concerned() || !IsTransactionState())
 		return false;
 	return is_procedural(function, &trigger) || trigger;
@@ -569,6 +572,8 @@ call_as_level(PG_FUNCTION_ARGS)
 	PG_TRY();
 	{
 		result = FunctionCallInvoke(fcinfo);
+		if (zkl_connects_unnamed_dblink(wrapper->fn_oid))
+			zkl_unnamed_dblink_connects++;
 	}
 	PG_CATCH();
 	{
