@@ -4,11 +4,13 @@
  *	  Warn when a transaction under a lock moves rows in a way that can destroy them.
  *
  * postgres_fdw commits each server separately, and the local database last. A DELETE in a foreign table
- * can therefore commit without an INSERT elsewhere. That is taken for a move if the other table has all
- * the columns of the first. A log has other columns, and a local DELETE commits last, so both pass.
+ * can therefore commit without an INSERT elsewhere. That is taken for a move if the same statement, or an
+ * earlier one, copies each column of the foreign table to the column of that name in another database.
+ * A refresh or a log makes no such copy, and a local DELETE commits last, so they pass.
  *
  * The plan decides, so a trial that finds no rows warns too. A connection warns once for each source.
- * dblink, TRUNCATE and renamed columns are not recognized.
+ * In doubt there is no warning: dblink, TRUNCATE, renamed or computed columns, and rows that pass through
+ * variables or temporary tables are not recognized.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -16,50 +18,253 @@
  */
 #include "postgres.h"
 
+#include "access/htup_details.h"
 #include "catalog/pg_class.h"
+#include "catalog/pg_foreign_table.h"
+#include "catalog/pg_inherits.h"
 #include "foreign/foreign.h"
+#include "miscadmin.h"
+#include "nodes/makefuncs.h"
 #include "parser/parsetree.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
+#include "utils/syscache.h"
 
 #include "backend/unsafe_move.h"
+#include "common/compat.h"
 
-/* The tables that this transaction has written under a lock, in TopTransactionContext. */
-static List *deleted_from = NIL;	/* only foreign tables */
-static List *inserted_into = NIL;
+/* A search for the foreign tables that supply the columns of an insertion. */
+typedef struct Trace
+{
+	const PlannedStmt *stmt;
+	const char *column;			/* the inserted column that is being traced */
+	List	   *sources;		/* the tables that supply it, from a column of
+								 * that name */
+} Trace;
+
+/* The copies that this transaction has made under a lock, as parallel lists in TopTransactionContext. */
+static List *copied_from = NIL;
+static List *copied_to = NIL;
 
 static List *warned_of = NIL;	/* in TopMemoryContext */
 
+static void trace_value(Trace *trace, const Plan *plan, Expr *value);
+
+/* Returns the qualified name of a table. */
 static const char *
 name_of(Oid table)
 {
 	return quote_qualified_identifier(get_namespace_name(get_rel_namespace(table)), get_rel_name(table));
 }
 
-static bool
-has_all_columns(Oid table, Oid of)
+/* Traces an entry of one of the plan's target lists. */
+static void
+trace_entry(Trace *trace, const Plan *plan, List *entries, AttrNumber number)
 {
-	char	   *column;
+	const TargetEntry *entry = get_tle_by_resno(entries, number);
 
-	/* A dropped column has no type. */
-	for (AttrNumber number = 1; (column = get_attname(of, number, true)) != NULL; number++)
-		if (OidIsValid(get_atttype(of, number)) && get_attnum(table, column) == InvalidAttrNumber)
-			return false;
-	return true;
+	if (entry != NULL)
+		trace_value(trace, plan, entry->expr);
 }
 
+/* Traces a column of the rows that a plan returns. */
 static void
-warn_if_move(Oid from, Oid to)
+trace_output(Trace *trace, const Plan *plan, AttrNumber number)
+{
+	List	   *branches = NIL;
+	ListCell   *cell;
+
+	check_stack_depth();
+	CHECK_FOR_INTERRUPTS();
+	if (plan == NULL)
+		return;
+	if (IsA(plan, ModifyTable))
+	{
+		foreach(cell, ((const ModifyTable *) plan)->returningLists)
+		{
+			trace_entry(trace, plan, lfirst(cell), number);
+		}
+	}
+	else if (IsA(plan, Append))
+		branches = ((const Append *) plan)->appendplans;
+	else if (IsA(plan, MergeAppend))
+		branches = ((const MergeAppend *) plan)->mergeplans;
+	else
+		trace_entry(trace, plan, plan->targetlist, number);
+	foreach(cell, branches)
+	{
+		trace_output(trace, lfirst(cell), number);
+	}
+}
+
+/* Notes a column of a table as a source, if the table is foreign and the column has the right name. */
+static void
+note_source(Trace *trace, const Var *column)
+{
+	const RangeTblEntry *table = rt_fetch(column->varno, trace->stmt->rtable);
+
+	if (table->relkind == RELKIND_FOREIGN_TABLE && get_attnum(table->relid, trace->column) == column->varattno)
+		trace->sources = list_append_unique_oid(trace->sources, table->relid);
+}
+
+/* Follows an expression of a plan node to the columns of tables, if it only passes a value on. */
+static void
+trace_value(Trace *trace, const Plan *plan, Expr *value)
+{
+	const Var  *column = (Var *) strip_implicit_coercions((Node *) value);
+
+	if (!IsA(column, Var) || column->varattno <= 0)
+		return;
+
+	/* The actions of MERGE call their only input the inner one. */
+	if (column->varno == OUTER_VAR || (column->varno == INNER_VAR && IsA(plan, ModifyTable)))
+		trace_output(trace, plan->lefttree, column->varattno);
+	else if (column->varno == INNER_VAR)
+		trace_output(trace, plan->righttree, column->varattno);
+	else if (column->varno == INDEX_VAR && IsA(plan, ForeignScan))
+		trace_entry(trace, plan, ((const ForeignScan *) plan)->fdw_scan_tlist, column->varattno);
+	else if (IsA(plan, CteScan))
+		trace_output(trace, list_nth(trace->stmt->subplans, ((const CteScan *) plan)->ctePlanId - 1), column->varattno);
+	else if (IsA(plan, SubqueryScan))
+		trace_output(trace, ((const SubqueryScan *) plan)->subplan, column->varattno);
+	else if (!IS_SPECIAL_VARNO(column->varno))
+		note_source(trace, column);
+}
+
+/* Returns the number of a table's columns. A dropped column has no type. */
+static int
+count_columns(Oid table)
+{
+	int			count = 0;
+
+	for (AttrNumber number = 1; get_attname(table, number, true) != NULL; number++)
+		count += OidIsValid(get_atttype(table, number));
+	return count;
+}
+
+/* Returns how often a list has a table. */
+static int
+count_in(const List *tables, Oid table)
+{
+	int			count = 0;
+	ListCell   *cell;
+
+	foreach(cell, tables)
+	{
+		count += lfirst_oid(cell) == table;
+	}
+	return count;
+}
+
+/*
+ * Is it certain that a row which is inserted into a table does not go to that server? It is not for a view.
+ * The partitions are not locked, so one can be dropped meanwhile.
+ */
+static bool
+is_elsewhere(Oid table, Oid server)
+{
+	char		kind = get_rel_relkind(table);
+	HeapTuple	tuple;
+	bool		elsewhere = false;
+	ListCell   *cell;
+
+	check_stack_depth();
+	if (kind == RELKIND_RELATION)
+		return true;
+	if (kind == RELKIND_PARTITIONED_TABLE)
+	{
+		foreach(cell, find_inheritance_children(table, NoLock))
+		{
+			if (!is_elsewhere(lfirst_oid(cell), server))
+				return false;
+		}
+		return true;
+	}
+	tuple = SearchSysCache1(FOREIGNTABLEREL, ObjectIdGetDatum(table));
+	if (HeapTupleIsValid(tuple))
+	{
+		elsewhere = ((Form_pg_foreign_table) GETSTRUCT(tuple))->ftserver != server;
+		ReleaseSysCache(tuple);
+	}
+	return elsewhere;
+}
+
+/* Notes each foreign table all of whose columns go into "to". "entries" is the plan's list of the new row. */
+static void
+note_copies(const PlannedStmt *stmt, const Plan *plan, List *entries, Oid to)
+{
+	List	   *supplied = NIL; /* has a table once for each of its columns */
+	List	   *tables = NIL;
+	ListCell   *cell;
+
+	foreach(cell, entries)
+	{
+		const TargetEntry *entry = lfirst(cell);
+		Trace		trace = {.stmt = stmt, .column = get_attname(to, entry->resno, true)};
+
+		if (trace.column != NULL)
+			trace_value(&trace, plan, entry->expr);
+		supplied = list_concat(supplied, trace.sources);
+		tables = list_concat_unique_oid(tables, trace.sources);
+	}
+	foreach(cell, tables)
+	{
+		Oid			from = lfirst_oid(cell);
+		MemoryContext caller;
+
+		if (list_member_oid(copied_from, from) || count_in(supplied, from) < count_columns(from) ||
+			!is_elsewhere(to, GetForeignTable(from)->serverid))
+			continue;
+		caller = MemoryContextSwitchTo(TopTransactionContext);
+		copied_from = lappend_oid(copied_from, from);
+		copied_to = lappend_oid(copied_to, to);
+		MemoryContextSwitchTo(caller);
+	}
+}
+
+/* Notes the copies that an INSERT makes, or the INSERT actions of a MERGE. */
+static void
+note_insertion(const PlannedStmt *stmt, const ModifyTable *modify)
+{
+	const Plan *input = modify->plan.lefttree;
+	Oid			to = rt_fetch(modify->nominalRelation, stmt->rtable)->relid;
+	ListCell   *cell;
+
+	if (get_rel_persistence(to) == RELPERSISTENCE_TEMP)
+		return;
+	if (modify->operation == CMD_INSERT && input != NULL)
+	{
+		List	   *entries = NIL;
+
+		/* The input has the columns of the table, in its order. */
+		for (AttrNumber number = 1; number <= list_length(input->targetlist); number++)
+		{
+			Var		   *column = makeVar(OUTER_VAR, number, InvalidOid, -1, InvalidOid, 0);
+
+			entries = lappend(entries, makeTargetEntry((Expr *) column, number, NULL, false));
+		}
+		note_copies(stmt, &modify->plan, entries, to);
+	}
+	if (modify->mergeActionLists == NIL)
+		return;
+	foreach(cell, (List *) linitial(modify->mergeActionLists))
+	{
+		const MergeAction *action = lfirst(cell);
+
+		if (action->commandType == CMD_INSERT)
+			note_copies(stmt, &modify->plan, action->targetList, to);
+	}
+}
+
+/* Warns of a move, unless this connection has done so for its source. */
+static void
+warn_of_move(Oid from, Oid to)
 {
 	MemoryContext caller;
 
-	/* The transaction can have dropped a table meanwhile. */
-	if (list_member_oid(warned_of, from) || get_rel_name(from) == NULL || get_rel_name(to) == NULL)
-		return;
-	if (get_rel_relkind(to) == RELKIND_FOREIGN_TABLE && GetForeignTable(to)->serverid == GetForeignTable(from)->serverid)
-		return;
-	if (get_rel_persistence(to) == RELPERSISTENCE_TEMP || !has_all_columns(to, from))
+	/* The transaction can have dropped the copy meanwhile. */
+	if (list_member_oid(warned_of, from) || get_rel_name(to) == NULL)
 		return;
 	caller = MemoryContextSwitchTo(TopMemoryContext);
 	warned_of = lappend_oid(warned_of, from);
@@ -70,55 +275,50 @@ warn_if_move(Oid from, Oid to)
 			 errhint("Use zk_batch_move.")));
 }
 
+/* Warns if a DELETE reaches a table that was copied. */
 static void
-note_table(Oid table, bool deletes)
+check_deletion(const PlannedStmt *stmt, const ModifyTable *modify)
 {
-	List	  **known = deletes ? &deleted_from : &inserted_into;
-	MemoryContext caller;
-	ListCell   *cell;
+	ListCell   *target;
+	ListCell   *from;
+	ListCell   *to;
 
-	if (list_member_oid(*known, table))
+	if (modify->operation != CMD_DELETE)
 		return;
-	caller = MemoryContextSwitchTo(TopTransactionContext);
-	*known = lappend_oid(*known, table);
-	MemoryContextSwitchTo(caller);
-	foreach(cell, deletes ? inserted_into : deleted_from)
+	foreach(target, modify->resultRelations)
 	{
-		warn_if_move(deletes ? table : lfirst_oid(cell), deletes ? lfirst_oid(cell) : table);
+		forboth(from, copied_from, to, copied_to)
+		{
+			if (lfirst_oid(from) == rt_fetch(lfirst_int(target), stmt->rtable)->relid)
+				warn_of_move(lfirst_oid(from), lfirst_oid(to));
+		}
 	}
 }
 
+/* Calls a function for each part of the statement that writes. Those of WITH are subplans. */
 static void
-note_plan(const PlannedStmt *stmt, const Plan *plan)
-{
-	const ModifyTable *modify = (const ModifyTable *) plan;
-	ListCell   *cell;
-
-	if (plan == NULL || !IsA(plan, ModifyTable) || modify->operation == CMD_UPDATE)
-		return;
-	foreach(cell, modify->resultRelations)
-	{
-		const RangeTblEntry *target = rt_fetch(lfirst_int(cell), stmt->rtable);
-
-		if (modify->operation != CMD_DELETE || target->relkind == RELKIND_FOREIGN_TABLE)
-			note_table(target->relid, modify->operation == CMD_DELETE);
-	}
-}
-
-void
-zkl_unsafe_move_note(const PlannedStmt *stmt)
+for_each_write(const PlannedStmt *stmt, void (*function) (const PlannedStmt *, const ModifyTable *))
 {
 	ListCell   *cell;
 
 	foreach(cell, stmt->subplans)
 	{
-		note_plan(stmt, lfirst(cell));
+		if (lfirst(cell) != NULL && IsA(lfirst(cell), ModifyTable))
+			function(stmt, lfirst(cell));
 	}
-	note_plan(stmt, stmt->planTree);
+	if (IsA(stmt->planTree, ModifyTable))
+		function(stmt, (const ModifyTable *) stmt->planTree);
+}
+
+void
+zkl_unsafe_move_note(const PlannedStmt *stmt)
+{
+	for_each_write(stmt, note_insertion);
+	for_each_write(stmt, check_deletion);
 }
 
 void
 zkl_unsafe_move_forget(void)
 {
-	deleted_from = inserted_into = NIL;
+	copied_from = copied_to = NIL;
 }

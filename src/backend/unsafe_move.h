@@ -12,7 +12,7 @@
 
 #include "nodes/plannodes.h"
 
-/* A statement that writes is about to begin under a lock. */
+/* A statement that writes, and uses a foreign table, is about to begin under a lock. */
 extern void zkl_unsafe_move_note(const PlannedStmt *stmt);
 
 /* The transaction is over. */

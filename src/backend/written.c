@@ -315,7 +315,7 @@ zkl_written_note_plan(const PlannedStmt *stmt)
 	}
 	if (foreign)
 		note_foreign_writes(stmt);
-	if (zkl_nholds > 0 && zkl_writes(stmt))
+	if (foreign && zkl_nholds > 0 && zkl_writes(stmt))
 		zkl_unsafe_move_note(stmt);
 	if (strongest > AccessShareLock)
 		note_custom_scans(stmt, strongest > RowShareLock);
