@@ -31,6 +31,7 @@ zkl_calls_init(ZklCallEntry *table)
 		pg_atomic_init_u64(&table[i].token, 0);
 		pg_atomic_init_u64(&table[i].warned_at, 0);
 		pg_atomic_init_u32(&table[i].has_fault, false);
+		pg_atomic_init_u32(&table[i].error, 0);
 	}
 }
 
@@ -58,6 +59,7 @@ find_entry(const char *job, bool adds)
 	pg_atomic_write_u64(&oldest->key, key);
 	pg_atomic_write_u64(&oldest->warned_at, 0);
 	pg_atomic_write_u32(&oldest->has_fault, false);
+	pg_atomic_write_u32(&oldest->error, 0);
 	return oldest;
 }
 
@@ -71,6 +73,7 @@ zkl_calls_note(const char *job, int64 token)
 		return;
 	pg_atomic_write_u64(&entry->token, (uint64) token);
 	pg_atomic_write_u32(&entry->has_fault, false);
+	pg_atomic_write_u32(&entry->error, 0);
 }
 
 TimestampTz
@@ -102,4 +105,20 @@ zkl_calls_has_fault(const char *job)
 	ZklCallEntry *entry = find_entry(job, false);
 
 	return entry != NULL && pg_atomic_read_u32(&entry->has_fault);
+}
+
+void
+zkl_calls_note_error(const char *job, int sqlerrcode)
+{
+	pg_atomic_write_u32(&find_entry(job, true)->error, (uint32) sqlerrcode);
+}
+
+int
+zkl_calls_error(const char *job)
+{
+	ZklCallEntry *entry = find_entry(job, false);
+
+	if (entry == NULL)
+		return 0;
+	return (int) pg_atomic_read_u32(&entry->error);
 }

@@ -26,6 +26,7 @@ typedef struct ZklCallEntry
 	pg_atomic_uint64 token;		/* of the latest attempt here */
 	pg_atomic_uint64 warned_at; /* a ZklTime; 0 = never */
 	pg_atomic_uint32 has_fault; /* its procedure did not exist */
+	pg_atomic_uint32 error;		/* SQLSTATE of the latest call, or 0 */
 } ZklCallEntry;
 
 extern void zkl_calls_init(ZklCallEntry *table);
@@ -41,5 +42,11 @@ extern bool zkl_calls_note_fault(const char *job, bool has_fault);
 
 /* Was it missing at the latest look-up, and has no attempt begun since? */
 extern bool zkl_calls_has_fault(const char *job);
+
+/* Records the SQLSTATE with which a call has failed before its attempt, or 0 for a call that has not. */
+extern void zkl_calls_note_error(const char *job, int sqlerrcode);
+
+/* Returns that SQLSTATE of the latest call, or 0. */
+extern int	zkl_calls_error(const char *job);
 
 #endif							/* ZKL_CALLS_H */

@@ -37,7 +37,7 @@ static const struct
 	[FAILING] = {ZKL_CHECK_ERROR, "are failing", "Remove the cause, or give the tick up with zk_job_skip."},
 	[OVERDUE] = {ZKL_CHECK_ERROR, "are overdue", "Check running_tick in zk_jobs, and that the servers call the job."},
 	[NO_PROCEDURE] = {ZKL_CHECK_ERROR, "call a procedure that does not exist", "The server log has PostgreSQL's message. Correct the command, or create the procedure."},
-	[CALLS_FAIL] = {ZKL_CHECK_WARNING, "have calls that fail", "The error names its caller, which cannot take the job over. This row disappears six minutes after the last error."},
+	[CALLS_FAIL] = {ZKL_CHECK_WARNING, "have calls that fail", "The error names its caller, which cannot take the job over. This row disappears at most six minutes after the last error."},
 	[NOT_CALLED] = {ZKL_CHECK_WARNING, "are not called by this server",
 	"Let a scheduler call the job each minute, and read its log, such as cron.job_run_details. This can be intended if only other servers are to run the job."}
 };
@@ -48,6 +48,26 @@ has_value(int row, int column, const char *value)
 	const char *found = zkl_check_value(row, column);
 
 	return found != NULL && strcmp(found, value) == 0;
+}
+
+/* Returns the description of the error of this server's latest call, or NULL if it had none. */
+static const char *
+describe_own_error(int row)
+{
+	const char *recorded = zkl_check_value(row, COLUMN_ERROR);
+	const char *detail;
+	char		lock[ZKL_NAME_MAX + 1];
+	int			sqlerrcode;
+
+	zkl_check_shown_name(zkl_check_value(row, COLUMN_NAME), lock);
+	sqlerrcode = zkl_calls_error(lock);
+	if (sqlerrcode == 0 || RecoveryInProgress() || !has_value(row, COLUMN_IS_CALLED, "t"))
+		return NULL;
+	detail = psprintf("This server's latest call has failed before its attempt, with SQLSTATE %s.",
+					  unpack_sql_state(sqlerrcode));
+	if (recorded == NULL)
+		return detail;
+	return psprintf("%s The job's last error is: %s", detail, recorded);
 }
 
 /* Returns the description of a job's problem, or NULL if it does not have that one. */
@@ -69,7 +89,9 @@ describe(int row, int problem)
 			zkl_check_shown_name(zkl_check_value(row, COLUMN_NAME), lock);
 			return !RecoveryInProgress() && zkl_calls_has_fault(lock) ? "This server's command for the job calls a procedure that does not exist." : NULL;
 		case CALLS_FAIL:
-			return has_value(row, COLUMN_CALLS_FAIL, "t") ? psprintf("A call has failed before its attempt: %s", error) : NULL;
+			if (has_value(row, COLUMN_CALLS_FAIL, "t"))
+				return psprintf("A call has failed before its attempt: %s", error);
+			return describe_own_error(row);
 		default:
 			if (RecoveryInProgress() || has_value(row, COLUMN_IS_CALLED, "t"))
 				return NULL;

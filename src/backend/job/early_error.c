@@ -4,7 +4,8 @@
  *	  Record an error that precedes an attempt, so that zk_jobs shows it.
  *
  * A server with a wrong password or a syntax error never starts an attempt. While another server
- * does the work, its error is the only sign of that. It does not count as a failure.
+ * does the work, its error is the only sign of that. It does not count as a failure. The other
+ * server's attempts make that error look old, so zk_check() also has it from this server's memory.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -21,6 +22,7 @@
 #include "backend/job/attempt.h"
 #include "common/encoding.h"
 #include "common/errors.h"
+#include "shared/calls.h"
 
 /* Returns how long the recording may take, in ms, or 0 if the error is not to be recorded. */
 static int
@@ -50,6 +52,7 @@ zkl_early_error_record(const ZklAttempt *attempt, const ErrorData *error)
 
 	if (limit == 0)
 		return;
+	zkl_calls_note_error(attempt->store.name, error->sqlerrcode);
 	HOLD_INTERRUPTS();
 	LWLockReleaseAll();
 	text = psprintf("%s: %s: %s", attempt->call.caller, unpack_sql_state(error->sqlerrcode),
