@@ -104,6 +104,34 @@ zkl_warn_about_offset(FunctionCallInfo fcinfo, int argno, const ZklCalendar *cal
 				 errhint("Write first_at without a zone or an offset.")));
 }
 
+/* Are the next ticks at least an hour apart? Three gaps include one within an hour, if cron has any. */
+static bool
+is_due_at_most_hourly(const ZklCalendar *calendar)
+{
+	int64_t		tick = zkl_calendar_next(calendar, GetCurrentTimestamp());
+
+	for (int gaps = 0; gaps < 3 && tick != ZKL_CALENDAR_NEVER; gaps++)
+	{
+		int64_t		next = zkl_calendar_next(calendar, tick);
+
+		if (next < tick + USECS_PER_HOUR)
+			return false;
+		tick = next;
+	}
+	return true;
+}
+
+void
+zkl_warn_about_max_delay(const ZklCalendar *calendar)
+{
+	if (calendar->max_delay == 0 || calendar->max_delay >= USECS_PER_MINUTE || !is_due_at_most_hourly(calendar))
+		return;
+	ereport(WARNING,
+			(errmsg("max_delay is only %.10g s", (double) calendar->max_delay / USECS_PER_SEC),
+			 errdetail("A caller that comes once a minute can miss the job's ticks."),
+			 errhint("A number without a unit means seconds. Write the unit, as in '3 days'.")));
+}
+
 const QueryDesc *
 zkl_calling_query(FunctionCallInfo fcinfo)
 {

@@ -35,6 +35,9 @@ extern void zkl_warn_about_offset(FunctionCallInfo fcinfo, int argno, const ZklC
  */
 extern void zkl_warn_about_session_zone(FunctionCallInfo fcinfo, int argno, const char *time_zone);
 
+/* Warns if the job is due at most hourly, and its max_delay is less than a minute. */
+extern void zkl_warn_about_max_delay(const ZklCalendar *calendar);
+
 /* For zk_job_schedule. Raises 22023 if the time zone is SQL, which cron.schedule takes in that place. */
 extern void zkl_refuse_command_as_zone(const char *time_zone);
 
