@@ -33,6 +33,7 @@
 #include "backend/preconditions.h"
 #include "backend/row.h"
 #include "backend/written.h"
+#include "shared/calls.h"
 
 /* A started attempt of this backend's client. */
 typedef struct Client
@@ -181,6 +182,7 @@ answer_anew(FunctionCallInfo fcinfo, Answer *answer)
 	else
 	{
 		zkl_attempt_log_outcome(&client->attempt);
+		zkl_calls_note_error(client->attempt.store.name, 0);
 		MemoryContextDelete(client->context);
 	}
 }

@@ -324,6 +324,7 @@ zkl_job_schedule(PG_FUNCTION_ARGS)
 				(errmsg("job \"%s\" cannot run, because its last tick is not in this schedule", op->job),
 				 errdetail("The last tick is %s. It was added, or belongs to another schedule.", timestamptz_to_str(last)),
 				 errhint("Call zk_job_skip with that tick, or with the current time.")));
+	zkl_warn_about_max_delay(&definition.calendar);
 	if (definition.has_first_at)
 		zkl_warn_about_session_zone(fcinfo, ARG_FIRST_AT, record->zone);
 	return return_next_tick(fcinfo, record, &definition.calendar);

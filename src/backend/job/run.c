@@ -356,6 +356,7 @@ read_schedule(FunctionCallInfo fcinfo, ZklAttempt *attempt)
 												   PG_ARGISNULL(ARG_MAX_DELAY) ? NULL : PG_GETARG_INTERVAL_P(ARG_MAX_DELAY));
 	zkl_refuse_moving_start(fcinfo, ARG_FIRST_AT, &attempt->call.calendar);
 	zkl_warn_about_offset(fcinfo, ARG_FIRST_AT, &attempt->call.calendar, time_zone);
+	zkl_warn_about_max_delay(&attempt->call.calendar);
 	if (!PG_ARGISNULL(ARG_TARGET) && !PG_GETARG_BOOL(ARG_RETRY))
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
@@ -429,6 +430,7 @@ run_ticks(Run *run, FunctionCallInfo fcinfo)
 			continue;
 	}
 	zkl_attempt_log_outcome(attempt);
+	zkl_calls_note_error(attempt->store.name, 0);
 	if (run->done == DT_NOBEGIN && strcmp(attempt->call.outcome, "not due") == 0)
 		warn_of_fault(run);
 

@@ -71,7 +71,24 @@ answer($spare, run_due('second', 'CALL gate()'));
 is(problems($spare), '', 'until it is corrected');
 answer($spare, run_due('second', 'CAL gate()'));
 like(problems($node), qr/\Ajob "second"\|warning\|A call has failed before its attempt: b%2F-1: 42601/, 'a caller that always fails');
-sql($node, q{SELECT zk_job_unschedule('second');} . schedule_hourly('late', q{max_delay => '1 day'}));
+sql($node, q{SELECT zk_job_unschedule('second')});
+
+# The other server runs a tick after the spare has failed, as it does for a job that is due at each call.
+my ($error_age) = slurp_file('doc/examples/postgres_exporter.yml') =~ /^zklock_job_error:\n  query: \|\n((?:    .*\n)+)/m;
+foreach my $call ([ run_due('busy', 'CAL gate()'), 42601, run_due('busy', 'CALL gate()') ],
+	[ q{CALL zk_job_run('busy', 'CALL gate()', '1 hour', '2020-01-01', 'UTC', retry => false)}, 55000, run_due('busy', 'CALL gate()') ],
+	[ q{SELECT zk_job_begin('busy', '')}, 22023, q{SELECT zk_job_begin('busy')} ])
+{
+	my ($broken, $sqlstate, $corrected) = @$call;
+	sql($node, q{SELECT zk_job_unschedule('busy'), zk_tick_reset('busy', NULL);} . schedule_hourly('busy'));
+	answer($spare, $broken);
+	like(sql($node, run_due('busy', 'CALL gate()')), qr/^done/, "$sqlstate: another server does the work");
+	like(problems($spare), qr/\Ajob "busy"\|warning\|This server's latest call has failed[^|]* $sqlstate\./, "$sqlstate: the spare reports its own call");
+	is(sql($node, "SELECT age_seconds < 600 FROM ($error_age) e WHERE name = 'busy'"), 't', "$sqlstate: the alert's metric has the error too");
+	answer($spare, $corrected);
+	is(problems($spare), '', "$sqlstate: until a call succeeds");
+}
+sql($node, q{SELECT zk_job_unschedule('busy');} . schedule_hourly('late', q{max_delay => '1 day'}));
 like(problems($node), qr/\Ajob "late"\|error\|The job is overdue.*\njob "late"\|warning\|/, 'an overdue job; errors come first');
 answer($node, run_due('late', 'SELECT 1 / 0'));
 like(problems($node), qr/\Ajob "late"\|error\|The job is failing: a: 22012[^\n]*\z/, 'a failing job');
