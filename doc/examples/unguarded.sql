@@ -8,21 +8,24 @@
 WITH RECURSIVE guard AS (
 	SELECT t.* FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
 	WHERE p.proname = 'zk_fence_guard' OR p.prosrc ~* 'zk_fence_require'
-), below (guarded, member) AS (
+), below (guard, guarded, member) AS (
 	-- The rows of a guarded table include those of its partitions and children.
-	SELECT tgrelid, tgrelid FROM guard
+	SELECT oid, tgrelid, tgrelid FROM guard
 	UNION
-	SELECT guarded, inhrelid FROM below JOIN pg_inherits ON inhparent = member
-), above (member, named) AS (
+	SELECT guard, guarded, inhrelid FROM below JOIN pg_inherits ON inhparent = member
+), above (guard, guarded, member, named, has_guarded) AS (
 	-- A write to a table can name that table, or any of its ancestors.
-	SELECT member, member FROM below
+	SELECT guard, guarded, member, member, member = guarded FROM below
 	UNION
-	SELECT member, inhparent FROM above JOIN pg_inherits ON inhrelid = named
+	SELECT guard, guarded, member, inhparent, has_guarded OR inhparent = guarded
+	FROM above JOIN pg_inherits ON inhrelid = named
+), way AS (
+	-- has_guarded: the guarded table is the named one, or is below it.
+	SELECT guard, guarded, member, named, bool_or(has_guarded) AS has_guarded FROM above GROUP BY 1, 2, 3, 4
 )
 SELECT named::regclass AS unguarded, guarded::regclass AS guarded, g.tgname
-FROM guard g
-	JOIN below ON guarded = g.tgrelid
-	JOIN above USING (member)
+FROM way
+	JOIN pg_trigger g ON g.oid = way.guard
 	JOIN pg_class m ON m.oid = member
 	JOIN pg_class n ON n.oid = named
 	JOIN (VALUES ('INSERT', 4), ('DELETE', 8), ('UPDATE', 16), ('TRUNCATE', 32)) e (event, flag)
@@ -36,7 +39,7 @@ WHERE (m.relkind <> 'p' OR NOT EXISTS (SELECT FROM pg_inherits WHERE inhparent =
 			AND o.tgtype & flag <> 0
 			-- A row trigger fires where the row is, and a statement trigger on the named table.
 			-- TRUNCATE also fires the triggers of the tables below it.
-			AND CASE WHEN event = 'TRUNCATE' THEN (o.tgrelid, named) IN (TABLE above)
+			AND CASE WHEN event = 'TRUNCATE' THEN o.tgrelid IN (named, member) OR has_guarded
 				WHEN o.tgtype & 1 = 1 THEN o.tgrelid = member ELSE o.tgrelid = named END
 			-- It must fire whenever the guard would: ENABLE ALWAYS, WHEN and UPDATE OF.
 			AND o.tgenabled IN ('A', CASE g.tgenabled WHEN 'D' THEN 'O' ELSE g.tgenabled END)
@@ -45,7 +48,9 @@ WHERE (m.relkind <> 'p' OR NOT EXISTS (SELECT FROM pg_inherits WHERE inhparent =
 			AND (event <> 'UPDATE' OR o.tgattr = '' OR (g.tgattr <> '' AND NOT EXISTS (
 				SELECT attname FROM pg_attribute WHERE attrelid = g.tgrelid AND attnum = ANY (g.tgattr)
 				EXCEPT
-				SELECT attname FROM pg_attribute WHERE attrelid = o.tgrelid AND attnum = ANY (o.tgattr)))))
+				SELECT attname FROM pg_attribute WHERE attrelid = o.tgrelid AND attnum = ANY (o.tgattr))))
+		-- OFFSET makes this a look-up for each table. As a join, it compares all pairs of partitions.
+		OFFSET 0)
 UNION
 SELECT tgrelid::regclass, tgrelid::regclass, tgname FROM guard JOIN pg_class c ON c.oid = tgrelid
 WHERE tgenabled = 'D' OR (relkind = 'p' AND tgtype & 16 <> 0 AND coalesce(tgoldtable, tgnewtable) IS NOT NULL)

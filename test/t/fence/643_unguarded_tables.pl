@@ -156,6 +156,40 @@ foreach my $mode (qw(ALWAYS REPLICA))
 	sql($node, 'DROP TRIGGER row_p0 ON p0');
 }
 
+# The work is linear in the number of tables. Its measure is the rows that the plan's nodes handle.
+sub work_of
+{
+	my ($commands) = @_;
+	my $plan = $session->query("BEGIN; $commands; EXPLAIN (ANALYZE, COSTS OFF, TIMING OFF) $query ROLLBACK");
+	die $plan if $plan =~ /ERROR/;
+	my ($work, $loops) = (0, 0);
+	foreach my $line (split /\n/, $plan)
+	{
+		if ($line =~ /actual rows=([\d.]+) loops=(\d+)/) { $work += ($1 + 1) * ($loops = $2); }
+		elsif ($line =~ /Rows Removed by .*: (\d+)/) { $work += $1 * $loops; }
+	}
+	return $work;
+}
+
+my $root = 'CREATE TABLE big (id int) PARTITION BY LIST (id);' . guard('big', 'row') . guard('big', 'statement', 'TRUNCATE');
+my %shapes = (
+	'partitions' => [ $root, 'CREATE TABLE tN PARTITION OF big FOR VALUES IN (N);' . guard('tN', 'statement', 'TRUNCATE') ],
+	'unguarded partitions' => [ $root, 'CREATE TABLE tN PARTITION OF big FOR VALUES IN (N);' ],
+	'subpartitions' => [ $root, 'CREATE TABLE tN PARTITION OF big FOR VALUES IN (N) PARTITION BY LIST (id);'
+		  . 'CREATE TABLE uN PARTITION OF tN DEFAULT;' . guard('tN', 'statement', 'TRUNCATE') ],
+	'children' => [ 'CREATE TABLE big ();' . guard('big', 'statement', $all), 'CREATE TABLE tN () INHERITS (big);' . guard('tN', 'statement', $all) ],
+	'separate tables' => [ '', 'CREATE TABLE tN ();' . guard('tN', 'statement', $all) ]);
+$session->query('SET jit = off');
+foreach my $analyze ('', 'ANALYZE pg_class, pg_inherits, pg_trigger, pg_proc')
+{
+	foreach my $shape (sort keys %shapes)
+	{
+		my ($first, $each) = @{ $shapes{$shape} };
+		my ($few, $many) = map { work_of(join '', $first, (map { $each =~ s/(?<=[tu(])N\b/$_/gr } 1 .. $_), $analyze) } 100, 400;
+		cmp_ok($many, '<', 6 * $few, "four times as many $shape" . ($analyze && ', with statistics') . ": $few and $many rows");
+	}
+}
+
 $session->quit;
 $node->stop;
 done_testing();
