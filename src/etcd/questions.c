@@ -635,7 +635,8 @@ on_holder(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 	found = etcd_alloc(&etcd->reporter, sizeof(ZklAnswer) + sizeof(ZklContenderRow));
 	if (kv != NULL)
 	{
-		found->contenders = found->nrows = 1;
+		found->contenders = (int) etcd_part_range(txn, 0)->count;
+		found->nrows = 1;
 		found->rows[0].ours = zkl_nodedata_read((char *) kv->value.data, kv->value.len,
 												&found->rows[0].data);
 		found->rows[0].token = kv->create_revision;

@@ -99,8 +99,8 @@ typedef enum ZklPhase
 #define ZKL_FLAG_DISCONNECTS 0x10000	/* owner, while it holds the lock */
 
 /*
- * A speculative request for a permit skips the semaphore's mutex. The worker checks meanwhile whether
- * another request waits at that mutex. If so, the owner must not use a grant.
+ * A speculative request for a permit skips the semaphore's mutex. The worker counts meanwhile the
+ * requests that wait at that mutex. The owner may use a grant only if it leaves a permit for each of them.
  */
 #define ZKL_FLAG_CHECK_WAITERS 0x20000	/* owner, in FILLING; the worker
 										 * clears it when it has the answer */
@@ -191,6 +191,9 @@ typedef struct ZklEntry
 								 * timeout raises */
 	pg_atomic_uint32 behind_reader; /* may the last one of them read, and we
 									 * do not? */
+
+	/* the worker's, before it sets HAS_WAITERS */
+	int			waiters;
 
 	/* the worker's, before it sets ANSWERED */
 	ZklNodeData holder;

@@ -492,7 +492,8 @@ waiters_checked(int entryno, const ZklEvent *event)
 {
 	ZklEntry   *entry = &zkl_shared->entries[entryno];
 
-	if (event->answer->contenders > 0)
+	entry->waiters = event->answer->contenders;
+	if (entry->waiters > 0)
 		pg_atomic_fetch_or_u32(&entry->flags, ZKL_FLAG_HAS_WAITERS);
 	/* a query for the holder has had to wait */
 	if (pg_atomic_fetch_and_u32(&entry->flags, ~ZKL_FLAG_CHECK_WAITERS) & ZKL_FLAG_ASKED)

@@ -556,11 +556,11 @@ holder_slot_of(Zk *zk, const ZklOp *op)
 }
 
 /*
- * "listed": the listing had a contender. "holder" is what was read of it; NULL when there is none, it is
- * gone by now, or it may not be read.
+ * "listed": the contenders in the listing. "holder" is what was read of the first; NULL when there is
+ * none, it is gone by now, or it may not be read.
  */
 static void
-answer_holder(Zk *zk, int i, bool listed, const ZklOp *holder)
+answer_holder(Zk *zk, int i, int listed, const ZklOp *holder)
 {
 	Slot	   *slot = &zk->slots[i];
 	ZklEvent   *event = zk_event(zk, ZKL_EVENT_ANSWERED);
@@ -592,13 +592,14 @@ on_holder_list(Zk *zk, ZklOp *op, ZklTime now)
 		return;
 	if (op->rc != ZKL_RC_OK || op->listing.first[0] == '\0')
 	{
-		answer_holder(zk, op->slot, false, NULL);
+		answer_holder(zk, op->slot, 0, NULL);
 		return;
 	}
 	if (zk->link == LINK_CONNECTED)
 	{
 		get = zk_op(zk, on_holder, op->slot, now);
 		get->turn = slot->holder_turn;
+		get->listing.contenders = op->listing.contenders;
 		zkl_node_path(path, zk->target.root, slot->holder->name, op->listing.first);
 		slot->holder_asked = zk_sent(zk, zkl_send_get(get, path, false), now);
 	}
@@ -611,5 +612,5 @@ on_holder(Zk *zk, ZklOp *op, ZklTime now)
 {
 	(void) now;
 	if (holder_slot_of(zk, op) != NULL)
-		answer_holder(zk, op->slot, true, op->rc == ZKL_RC_OK ? op : NULL);
+		answer_holder(zk, op->slot, op->listing.contenders, op->rc == ZKL_RC_OK ? op : NULL);
 }

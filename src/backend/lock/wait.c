@@ -165,6 +165,22 @@ log_wait(Wait *wait, ZklEntry *entry, ZklTime now)
 	}
 }
 
+/*
+ * Could a request that has skipped the semaphore's mutex take a permit that a waiter needs? The waiters
+ * can be known before the grant; the number of permits in use is known only with it.
+ */
+static bool
+would_delay_waiter(const Wait *wait, ZklEntry *entry)
+{
+	int			needed;
+
+	pg_read_barrier();
+	needed = entry->waiters + 1;
+	if (wait->phase == ZKL_PHASE_HELD)
+		needed += (int) pg_atomic_read_u32(&entry->ahead);
+	return needed > wait->permits;
+}
+
 WaitStep
 zkl_wait_check(Wait *wait, ZklEntry *entry)
 {
@@ -181,7 +197,7 @@ zkl_wait_check(Wait *wait, ZklEntry *entry)
 	 */
 	if (zkl_pending_is_lost())
 		return WAIT_AGAIN;
-	if (flags & ZKL_FLAG_HAS_WAITERS)
+	if ((flags & ZKL_FLAG_HAS_WAITERS) && would_delay_waiter(wait, entry))
 		return WAIT_TAKEN;
 	switch (wait->phase)
 	{
@@ -384,9 +400,10 @@ zkl_wait_for_one(Wait *wait)
 
 /*
  * The mutex admits one caller at a time, for at least a round trip each. So a caller first tries for a
- * permit without it, and keeps that permit if nobody waited at the mutex. Every waiter has a contender
- * there, Curator's too, so none is overtaken. Unlike a try of the client, this one has the call's
- * deadline, and waits for the allowance of new names.
+ * permit without it, and keeps that permit if another is left for each waiter. Every waiter has a
+ * contender at the mutex, Curator's too, so none is delayed. If all callers joined a queue, it would never
+ * drain. Unlike a try of the client, this one has the call's deadline, and waits for the allowance of new
+ * names.
  */
 WaitStep
 zkl_wait_for_permit(Wait *turn, Wait *permit)

@@ -1,4 +1,4 @@
-# A request for a permit skips the semaphore's mutex while nobody waits, and overtakes no waiter. It keeps
+# A request for a permit skips the semaphore's mutex if that leaves a permit for each waiter. It keeps
 # the timeout and the allowance of a request that can wait.
 
 use strict;
@@ -58,18 +58,29 @@ sub statistics
 	release_all('scarce');
 }
 
-# A waiter that has yet to reach its permit is not overtaken, although permits are free.
+# A waiter that has yet to reach its permit does not lose it to a later request.
 {
 	my $waiter = hold_mutex('behind');
-	like($here[0]->query(q{SELECT zk_semaphore_acquire('behind', 5, '2 s')}), qr/ERROR:  55P03: .*\nDETAIL:  1 other clients are waiting/,
+	like($here[0]->query(q{SELECT zk_semaphore_acquire('behind', 1, '2 s')}), qr/ERROR:  55P03: .*\nDETAIL:  1 other clients are waiting/,
 		'a request waits behind a waiter');
 	await_count('behind/leases', 0);
 	is(statistics('behind/leases'), '0|0', 'the permit that it gave back is not counted');
-	$here[0]->send(q{CALL zk_semaphore_wait('behind', 5)});
+	$here[0]->send(q{CALL zk_semaphore_wait('behind', 1)});
 	await_count('behind/locks', 2);
 	$waiter->release;
 	like($here[0]->wait, qr/^\d+$/, 'the procedure waits too, until the waiter has left');
 	release_all('behind');
+}
+
+# Later requests take only the permits that no waiter needs. Otherwise a queue would never drain.
+{
+	$there[0]->query(q{SELECT count(zk_semaphore_acquire('spare', 7)) FROM generate_series(1, 2)});
+	my @waiters = (hold_mutex('spare'), map { hold_lock($zk, 'spare/locks') } 1, 2);
+	my @answers = map { $_->query(q{SELECT zk_semaphore_acquire('spare', 7, '2 s')}) } @here[ 0, 1 ], $there[1];
+	is(scalar(grep { /^\d+$/ } @answers[ 0, 1 ]), 2, 'with two holders and three waiters, two of seven permits are to spare');
+	like($answers[2], qr/ERROR:  55P03/, 'and no more');
+	$_->release foreach @waiters;
+	release_all('spare');
 }
 
 # On ZooKeeper, the first waiter leaves between the two reads of the check for waiters. On etcd, the read
@@ -86,7 +97,7 @@ sub statistics
 		sleep 0.05;
 	}
 	$zk->proxy(1, 'swallow_request', 'read') if on_etcd();
-	$here[0]->send(q{SELECT zk_semaphore_acquire('race', 5)});
+	$here[0]->send(q{SELECT zk_semaphore_acquire('race', 1)});
 	sleep 0.3;
 	$first->release;
 	if (on_etcd())
@@ -106,14 +117,14 @@ sub statistics
 }
 
 # All permits become free at once. While the queue drains, new requests arrive on both servers. A permit's
-# number gives the order of the grants.
+# number gives the order of the grants. Two permits are to spare.
 foreach my $round (1 .. 4)
 {
 	my $semaphore = "drain$round";
-	my $acquire = "SELECT zk_semaphore_acquire('$semaphore', 30)";
+	my $acquire = "SELECT zk_semaphore_acquire('$semaphore', 15)";
 	my @waiters = (@here[ 0 .. 4 ], $there[1], @here[ 5 .. 11 ]);
 	my @newcomers = (@here[ 12 .. 19 ], $there[2]);
-	$there[0]->query("SELECT count(zk_semaphore_acquire('$semaphore', 30)) FROM generate_series(1, 30)");
+	$there[0]->query("SELECT count(zk_semaphore_acquire('$semaphore', 15)) FROM generate_series(1, 15)");
 	foreach my $i (0 .. $#waiters)
 	{
 		$waiters[$i]->send($acquire);
@@ -127,7 +138,10 @@ foreach my $round (1 .. 4)
 	}
 	my @numbers = map { $_->wait } @waiters;
 	is("@numbers", join(' ', sort { $a <=> $b } @numbers), "round $round: the waiters are granted in their order");
-	is(join(' ', grep { !/^\d+$/ || $_ < max(@numbers) } map { $_->wait } @newcomers), '', "round $round: and before all new requests");
+	$_->query('SELECT zk_lock_release_all()') foreach @waiters;
+	my @later = map { $_->wait } @newcomers;
+	is(join(' ', grep { !/^\d+$/ } @numbers, @later), '', "round $round: all get a permit");
+	cmp_ok(scalar(grep { $_ < max(@numbers) } @later), '<=', 2, "round $round: new requests come first only for the spare permits");
 	release_all($semaphore);
 }
 $zk->proxy(1, 'delay', 0);
@@ -139,20 +153,22 @@ SKIP:
 	skip $missing, 1 if defined $missing;
 	my $curator = ZkPeers->start('Curator', $zk->hosts);
 	my @clients = map { $curator->client } 1 .. 6;
-	$there[0]->query(q{SELECT count(zk_semaphore_acquire('shared', 10)) FROM generate_series(1, 10)});
+	$there[0]->query(q{SELECT count(zk_semaphore_acquire('shared', 6)) FROM generate_series(1, 6)});
 	foreach my $i (0 .. $#clients)
 	{
-		$clients[$i]->acquire('semaphore', 'shared', 10);
+		$clients[$i]->acquire('semaphore', 'shared', 6);
 		await_count('shared/locks', $i + 1);
 	}
 	# Curator is behind the proxy, and server b is not.
 	$zk->proxy(1, 'delay', 20);
 	$there[0]->query('SELECT zk_lock_release_all()');
 	poll_until(sub { sql($other, q{SELECT count(*) FROM zk_locks}) == 0 }) // die 'the permits stay';
-	$there[1]->query(q{SELECT zk_semaphore_acquire('shared', 10)});
-	is(sql($other, q{SELECT count(*) FROM zk_lock_queue('shared/leases') WHERE pid IS NULL
-		AND token < (SELECT token FROM zk_locks WHERE name = 'shared/leases')}), 6, q{Curator's waiters are not overtaken});
+	$there[1]->send(q{SELECT zk_semaphore_acquire('shared', 6)});
+	poll_until(sub { count('shared/leases') == 7 && count('shared/locks') == 1 || $there[1]->answered }) // die 'the queue stays';
+	ok(!$there[1]->answered, q{Curator's waiters are not overtaken});
 	$zk->proxy(1, 'delay', 0);
+	$clients[0]->release;
+	like($there[1]->wait, qr/^\d+$/, 'and the request follows them');
 	$there[1]->query('SELECT zk_lock_release_all()');
 }
 
@@ -174,7 +190,7 @@ SKIP:
 {
 	my $waiter = hold_mutex('restart');
 	$zk->proxy(1, 'delay_answers', 2000);
-	$here[0]->send(q{SELECT zk_semaphore_acquire('restart', 5)});
+	$here[0]->send(q{SELECT zk_semaphore_acquire('restart', 1)});
 	poll_until(sub { sql($node, q{SELECT count(*) FROM zk_locks WHERE name ~ '^restart/'}) }) // die 'no request';
 	kill 'TERM', worker_of($node);
 	$zk->proxy(1, 'delay_answers', 0);
