@@ -4,7 +4,7 @@
 --
 --   psql -v target_host=ledger.example -v target_port=5432 -f job_server.sql postgres
 --
--- You can run it again. That replaces the host, the procedure and the entries of pg_cron, and keeps the schedule.
+-- You can run it again. That replaces the host, the procedures and the entries of pg_cron, and keeps the schedule.
 -- A standby receives all this by replication, and runs no jobs until it is promoted.
 
 \set ON_ERROR_STOP on
@@ -68,6 +68,14 @@ SELECT cron.schedule_in_database('billing', '* * * * *', $$
 	:'job_database', 'billing');
 
 -- pg_cron keeps a row for each call. The row of a call that could not connect has no end_time.
-SELECT cron.schedule_in_database('purge', '0 12 * * *', $$
-	DELETE FROM cron.job_run_details WHERE end_time < now() - interval '7 days' OR (end_time IS NULL AND status = 'failed') $$,
-	:'cron_database', 'billing');
+-- A role can delete only its own rows. The procedure deletes those of all roles, and needs no superuser's login.
+BEGIN;
+CREATE OR REPLACE PROCEDURE public.purge_job_run_details() LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+	DELETE FROM cron.job_run_details WHERE end_time < now() - interval '7 days' OR (end_time IS NULL AND status = 'failed')
+$$;
+REVOKE ALL ON PROCEDURE public.purge_job_run_details FROM PUBLIC;
+GRANT EXECUTE ON PROCEDURE public.purge_job_run_details TO billing;
+COMMIT;
+
+SELECT cron.schedule_in_database('purge', '0 12 * * *', 'CALL public.purge_job_run_details()', :'cron_database', 'billing');

@@ -138,10 +138,10 @@ like(sql($servers[0], $block{'add-night'} . $block{state}), qr{\A(.+)\nidle\|[^|
 
 sql($servers[0], <<'END');
 UPDATE cron.job_run_details SET end_time = end_time - interval '8 days' WHERE runid = 1;
-INSERT INTO cron.job_run_details (runid, username, status) VALUES (0, 'billing', 'failed');
+INSERT INTO cron.job_run_details (runid, username, status) VALUES (0, 'billing', 'failed'), (-1, 'another', 'failed');
 END
 sql($servers[0], 'SET ROLE billing;' . sql($servers[0], q{SELECT command FROM cron.job WHERE jobname = 'purge'}));
-is(sql($servers[0], 'SELECT min(runid) FROM cron.job_run_details'), 2, 'the purge removes the old run and the one without an end');
+is(sql($servers[0], 'SELECT min(runid) FROM cron.job_run_details'), 2, 'the purge removes the old run and those without an end, of any role');
 
 $_->stop foreach @servers, $ledger;
 done_testing();
