@@ -25,6 +25,7 @@ my $xact = 'SELECT zk_xact_lock_acquire(NAME)';
 # steps: statements, each in its own message. busy: a statement that still runs at the loss.
 # pipeline: it is sent without a Sync. error: the client gets ERROR ZK001, which ends "busy".
 # queued: sent behind "busy". later: runs when the first timer has expired. unread: the client reads nothing.
+# doomed: its COMMIT must fail.
 my %ended = (
 	'no transaction' => { steps => [ $on, $acquire ] },
 	'after other work' => { steps => [ $on, $acquire, q{INSERT INTO work VALUES ('committed')}, 'LISTEN outbox' ] },
@@ -55,6 +56,8 @@ my %open = (
 	'released all' => { steps => [ $on, $acquire, 'SELECT zk_lock_release_all()' ] },
 	'committed' => { steps => [ $on, 'BEGIN', $xact, 'COMMIT' ] },
 	'aborted' => { steps => [ $on, 'BEGIN', $xact, 'SELECT 1/0' ] },
+	'written, with doom' =>
+	  { steps => [ 'SET zklock.idle_loss = doom', 'BEGIN', $xact, q{INSERT INTO work VALUES ('open')} ], doomed => 1 },
 	'default' => { steps => [$acquire] },
 	'reset' => { steps => [ $on, $acquire, 'RESET zklock.idle_loss' ] },
 	'SET LOCAL ended' => { steps => [ 'BEGIN', 'SET LOCAL zklock.idle_loss = disconnect', $acquire, 'COMMIT' ] },
@@ -129,6 +132,9 @@ sub check_ended
 		return;
 	}
 	ok($holder->{told}, "$name: the client was told before that");
+
+	# If the connection were still open, this would commit its transaction.
+	$wire->put('Q', "COMMIT\0");
 	my $answer = $wire->answer('none');
 	if (($answer->{reports}{E} // '') =~ /^ERROR/)
 	{
@@ -156,6 +162,7 @@ sub check_open
 	my ($holder) = @_;
 	my $wire = $holder->{wire};
 	is($wire->answer('Z')->{error}, 'ZK001', "$holder->{name}: the statement fails") if $holder->{error};
+	is($wire->query('COMMIT')->{error}, 'ZK001', "$holder->{name}: COMMIT fails") if $holder->{doomed};
 	$wire->query($_) foreach 'ROLLBACK', 'SELECT zk_lock_release_all()';
 	is($wire->query('SELECT 1')->{rows}[0], 1, "$holder->{name}: the connection stays open");
 	return;
