@@ -19,9 +19,23 @@ use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils qw(slurp_file);
 use ZkWire qw(with_lost_connection);
 
-our @EXPORT_OK = qw(target_file start_plain_server create_database run_as run_file install_target);
+our @EXPORT_OK = qw(target_file released_target start_plain_server create_database run_as run_file install_target);
 
 sub target_file { return File::Spec->rel2abs(dirname(__FILE__) . '/../../sql/zklock-target.sql'); }
+
+# released_target($version): the text of a release's target file. Each but the first is stored as a difference.
+sub released_target
+{
+	my ($version) = @_;
+	my $prefix = dirname(__FILE__) . '/../released/zklock-target--';
+	return slurp_file("$prefix$version.sql") if -e "$prefix$version.sql";
+	my ($diff) = glob "$prefix*--$version.diff" or die "there is no target file of $version\n";
+	my ($previous) = $diff =~ /--([\d.]+)--[\d.]+\.diff$/;
+	my $file = PostgreSQL::Test::Utils::tempdir() . '/target.sql';
+	PostgreSQL::Test::Utils::append_to_file($file, released_target($previous));
+	system('patch', '--silent', '--normal', $file, $diff) == 0 or die "$diff does not apply\n";
+	return slurp_file($file);
+}
 
 # start_plain_server($name, $conf): a server with the ordinary role "owner", who owns the database postgres.
 sub start_plain_server

@@ -11,6 +11,7 @@ use List::Util qw(uniq);
 use PostgreSQL::Test::Utils;
 use Test::More;
 use ZkRelease;
+use ZkTarget qw(released_target);
 use ZkTest;
 
 plan skip_all => 'an instrumented server is a wrapper' if instrumented();
@@ -77,8 +78,12 @@ sub released
 }
 
 my %checksum = map { reverse split } released('checksums');
-my @scripts = ('sql/zklock--1.0.sql', glob('test/released/*.sql'), map { "sql/zklock--$versions[$_ - 1]--$versions[$_].sql" } 1 .. $#versions);
+my @scripts = ('sql/zklock--1.0.sql', 'test/released/fef9331.sql', map { "sql/zklock--$versions[$_ - 1]--$versions[$_].sql" } 1 .. $#versions);
 is(sha256_hex(slurp_file($_)), $checksum{$_}, "$_ is as it was released") foreach @scripts;
+foreach my $version (map { /--([\d.]+)\.\w+$/ } glob 'test/released/zklock-target--*')
+{
+	is(sha256_hex(released_target($version)), $checksum{"zklock-target--$version.sql"}, "the target file of $version is as it was released");
+}
 
 foreach my $line (released('settings'))
 {

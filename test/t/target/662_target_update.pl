@@ -6,10 +6,9 @@
 use strict;
 use warnings;
 
-use File::Basename qw(dirname);
 use PostgreSQL::Test::Utils qw(slurp_file);
 use Test::More;
-use ZkTarget qw(target_file start_plain_server create_database run_as install_target);
+use ZkTarget qw(target_file released_target start_plain_server create_database run_as install_target);
 use ZkTest;
 
 my $node = start_plain_server('target', 'autovacuum = off');
@@ -51,7 +50,7 @@ foreach my $case (map { ([$_, 'public'], [$_, 'zk']) } qw(1.3 1.4 1.5 1.6 1.7))
 	my $expected = must('owner', $path . $setup) && must('owner', $path . $objects);
 
 	$db = create_database($node, "old_$name");
-	must('owner', $create . slurp_file(dirname(target_file()) . "/../test/released/zklock-target--$release.sql") . $setup);
+	must('owner', $create . released_target($release) . $setup);
 	is(must('owner', "SELECT obj_description('$schema.zk_fence'::regclass)"), "zklock-target $release", "$schema: the file of $release is installed");
 	my $marks = "$path SELECT tableoid, * FROM zk_fence; SELECT tableoid, * FROM zk_fence_writer";
 	my $before = must('owner', $marks);

@@ -6,12 +6,11 @@
 use strict;
 use warnings;
 
-use File::Basename qw(dirname);
 use PostgreSQL::Test::Utils qw(slurp_file);
 use Test::More;
 use ZkJobs qw(link_ledger call_job);
 use ZkSchedules qw(job_server tick schedule_hourly run_due job answer);
-use ZkTarget qw(target_file start_plain_server install_target run_as);
+use ZkTarget qw(released_target start_plain_server install_target run_as);
 use ZkTest;
 
 my $zk = coordinator(tick => 2000)->start;
@@ -27,7 +26,7 @@ my %target = (plain => start_plain_server('plain', 'timezone = UTC'));
 	$target{extension} = start_plain_server('extension', 'timezone = UTC');
 }
 sql($target{extension}, q{CREATE EXTENSION zklock VERSION '1.4'});
-run_as($target{plain}, 'postgres', 'owner', slurp_file(dirname(target_file()) . '/../test/released/zklock-target--1.4.sql'));
+run_as($target{plain}, 'postgres', 'owner', released_target('1.4'));
 
 foreach my $kind (sort keys %target)
 {

@@ -6,14 +6,12 @@
 use strict;
 use warnings;
 
-use File::Basename qw(dirname);
-use PostgreSQL::Test::Utils qw(slurp_file);
 use Test::More;
-use ZkTarget qw(target_file start_plain_server create_database run_as install_target);
+use ZkTarget qw(released_target start_plain_server create_database run_as install_target);
 use ZkTest;
 
 my $node = start_plain_server('target');
-my $released = slurp_file(dirname(target_file()) . '/../test/released/zklock-target--1.6.sql');
+my $released = released_target('1.6');
 my $db;
 sub as_owner { my ($sql) = @_; return run_as($node, $db, 'owner', $sql); }
 
