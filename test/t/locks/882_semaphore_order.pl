@@ -74,8 +74,8 @@ sub statistics
 
 # Later requests take only the permits that no waiter needs. Otherwise a queue would never drain.
 {
-	$there[0]->query(q{SELECT count(zk_semaphore_acquire('spare', 7)) FROM generate_series(1, 2)});
 	my @waiters = (hold_mutex('spare'), map { hold_lock($zk, 'spare/locks') } 1, 2);
+	$there[0]->query(q{SELECT count(zk_semaphore_try_acquire('spare', 7)) FROM generate_series(1, 2)});
 	my @answers = map { $_->query(q{SELECT zk_semaphore_acquire('spare', 7, '2 s')}) } @here[ 0, 1 ], $there[1];
 	is(scalar(grep { /^\d+$/ } @answers[ 0, 1 ]), 2, 'with two holders and three waiters, two of seven permits are to spare');
 	like($answers[2], qr/ERROR:  55P03/, 'and no more');
