@@ -291,7 +291,8 @@ advise_on_root(StringInfo problems, const char *value)
 
 	if (strcmp(zkl_root, ZKL_DEFAULT_ROOT) != 0)
 	{
-		appendStringInfo(problems, " This server is using '%s': set that value again, or stop all jobs before changing the root on all servers.",
+		appendStringInfo(problems,
+						 " This server is using '%s': set that value again, or stop all jobs before changing the root on all servers.",
 						 zkl_root);
 		return;
 	}
@@ -303,7 +304,8 @@ advise_on_root(StringInfo problems, const char *value)
 		appendStringInfo(&root, "/%.*s", len, value);
 		value += len;
 	}
-	appendStringInfoString(problems, " Servers on zklock 1.0 use /zklock for such a value: set zklock.root = '/zklock', or stop all jobs before changing the root");
+	appendStringInfoString(problems,
+						   " Servers on zklock 1.0 use /zklock for such a value: set zklock.root = '/zklock', or stop all jobs before changing the root");
 
 	/*
 	 * Blanks and quotes are valid in a root, but were probably pasted by
@@ -355,10 +357,12 @@ describe_near_miss(StringInfo problems, const Assignment *assignment)
 	if (!pg_is_ascii(assignment->name))
 		appendStringInfoString(problems, " The name contains a byte order mark or another character outside ASCII.");
 	if (strcmp(current, fallback) != 0)
-		appendStringInfo(problems, " This server is using '%s': set %s to that value again, or stop all jobs before changing it on all servers.",
+		appendStringInfo(problems,
+						 " This server is using '%s': set %s to that value again, or stop all jobs before changing it on all servers.",
 						 current, meant);
 	else
-		appendStringInfo(problems, " Servers on zklock 1.1 or earlier use '%s' with such a line: remove the line, or stop all jobs before correcting it on all servers.",
+		appendStringInfo(problems,
+						 " Servers on zklock 1.1 or earlier use '%s' with such a line: remove the line, or stop all jobs before correcting it on all servers.",
 						 fallback);
 }
 

@@ -133,7 +133,8 @@ etcd_handover_take(Etcd *etcd, int i, EtcdWatchEvent *const *events, size_t neve
 
 		if (gone != NULL && events[k]->type == ZKLOCK__ETCD__EVENT__EVENT_TYPE__DELETE &&
 			etcd_is_key(etcd, slot, gone, slot->queue.pred) &&
-			(ZKL_ETCD_BROKEN(PUT) || (k + 1 < nevents && proves_own_key(etcd, slot, events[k + 1], gone->mod_revision))) &&
+			(ZKL_ETCD_BROKEN(PUT) ||
+			 (k + 1 < nevents && proves_own_key(etcd, slot, events[k + 1], gone->mod_revision))) &&
 			zkl_etcd_queue_handed_over(&slot->queue, gone->mod_revision))
 		{
 			etcd_tell(etcd, i);

@@ -118,7 +118,8 @@ add_item(const ZklQuestion *question, ZklAnswer *page, const char *key, size_t l
 	ZklListItem *item = &page->items[page->nitems];
 	ZklNodeData member;
 
-	if (!(lists_jobs(question) ? zkl_name_of_note(item->name, question->note.kind, key, len) : queue_of_key(key, len, item->name)) ||
+	if (!(lists_jobs(question) ? zkl_name_of_note(item->name, question->note.kind, key, len) :
+		  queue_of_key(key, len, item->name)) ||
 		strncmp(item->name, question->name, strlen(question->name)) != 0 ||
 		(page->nitems > 0 && strcmp(item->name, item[-1].name) == 0))
 		return;

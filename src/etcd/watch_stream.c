@@ -49,7 +49,8 @@ stream_failed(Etcd *etcd, const char *why, bool silent, ZklTime now)
 		return;
 	snprintf(text, sizeof(text), "watches on etcd failed: %.60s: %.160s", etcd->conn.server, why);
 	if (zkl_cause_is_new(&etcd->watch_causes, text, now))
-		etcd_log(&etcd->reporter, "The worker opens another connection for them. Until that works, waiters check their locks four times per session timeout.",
+		etcd_log(&etcd->reporter,
+				 "The worker opens another connection for them. Until that works, waiters check their locks four times per session timeout.",
 				 "zklock: %s", text);
 	if (repeated)
 		etcd_trouble(&etcd->reporter, ZKL_TROUBLE_WATCHES, text);

@@ -52,7 +52,8 @@ send_statement(Connection *connection, const char *sql, const char *first, const
 	if (first == NULL)
 		connection->in_flight = PQsendQuery(connection->pg, sql);
 	else
-		connection->in_flight = PQsendQueryParams(connection->pg, sql, second != NULL ? 2 : 1, NULL, values, NULL, NULL, 0);
+		connection->in_flight = PQsendQueryParams(connection->pg, sql, second != NULL ? 2 : 1, NULL, values, NULL, NULL,
+												  0);
 }
 
 void
@@ -66,7 +67,8 @@ connection_send_call(Connection *connection, Condition condition, const char *ve
 	if (condition == IF_NOT_HELD)
 		snprintf(name, sizeof(name), "CASE WHEN " IS_NOT_HELD " THEN " NAME " END", connection->schema);
 	else if (condition == IF_OWN_GRANT)
-		snprintf(name, sizeof(name), "CASE WHEN " IS_OWN_GRANT " THEN " NAME " END", connection->schema, connection->token);
+		snprintf(name, sizeof(name), "CASE WHEN " IS_OWN_GRANT " THEN " NAME " END", connection->schema,
+				 connection->token);
 	snprintf(sql, sizeof(sql), "%s %s.%s(%s, %s)", verb, connection->schema, function, name, arguments);
 	send_statement(connection, sql, connection->options->name, second);
 }
@@ -182,11 +184,14 @@ connect_to_server(const Options *options, const Hosts *hosts)
 	 * the request is unacknowledged. The name is UTF-8 in every locale, so
 	 * that cron and a login shell mean the same lock.
 	 */
-	char	   *lists[] = {hosts_remaining(hosts, LIST_HOST), hosts_remaining(hosts, LIST_HOSTADDR), hosts_remaining(hosts, LIST_PORT)};
+	char	   *lists[] = {hosts_remaining(hosts, LIST_HOST), hosts_remaining(hosts, LIST_HOSTADDR),
+	hosts_remaining(hosts, LIST_PORT)};
 	const char *keywords[] = {"fallback_application_name", "keepalives_idle", "keepalives_interval",
-	"keepalives_count", "tcp_user_timeout", "host", "port", "user", "dbname", "client_encoding", "host", "hostaddr", "port", NULL};
+		"keepalives_count", "tcp_user_timeout", "host", "port", "user", "dbname", "client_encoding", "host", "hostaddr",
+	"port", NULL};
 	const char *values[] = {"zklock-run", "30", "10",
-	"3", "60000", options->host, options->port, options->user, options->conninfo, "UTF8", lists[0], lists[1], lists[2], NULL};
+		"3", "60000", options->host, options->port, options->user, options->conninfo, "UTF8", lists[0], lists[1],
+	lists[2], NULL};
 	bool		default_timeout = getenv("PGCONNECT_TIMEOUT") == NULL;
 	PGconn	   *pg;
 
@@ -241,10 +246,12 @@ connection_open(const Options *options, Hosts *hosts, char *errors, size_t size)
 #define OVERRIDES \
 	"(VALUES ('transaction_timeout', '0'), ('zklock.acquire_timeout', '0'), " \
 	"('idle_session_timeout', '%" PRId64 "'), ('exit_on_error', 'off'), ('default_transaction_deferrable', 'off'), " \
-	"('zklock.idle_loss', CASE WHEN pg_catalog.current_setting('zklock.idle_loss', true) OPERATOR(pg_catalog.=) 'disconnect' THEN 'terminate' END), " \
+	"('zklock.idle_loss', CASE WHEN pg_catalog.current_setting('zklock.idle_loss', true) " \
+	"OPERATOR(pg_catalog.=) 'disconnect' THEN 'terminate' END), " \
 	"('client_min_messages', CASE WHEN %s THEN 'notice' END), " \
 	"('default_transaction_isolation', CASE WHEN pg_catalog.pg_is_in_recovery() AND " \
-	"pg_catalog.current_setting('default_transaction_isolation') OPERATOR(pg_catalog.=) 'serializable' THEN 'repeatable read' END)) v (name, value) " \
+	"pg_catalog.current_setting('default_transaction_isolation') OPERATOR(pg_catalog.=) 'serializable' " \
+	"THEN 'repeatable read' END)) v (name, value) " \
 	"WHERE value OPERATOR(pg_catalog.<>) pg_catalog.current_setting(name, true)"
 
 /* The columns of the statement that prepares the session. */
@@ -265,12 +272,15 @@ enum
 #define PREPARE_SESSION \
 	"SET statement_timeout = 0; SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET lock_timeout = 0; SET jit = off; " \
 	"SELECT (SELECT pg_catalog.quote_ident(n.nspname::pg_catalog.text) FROM pg_catalog.pg_extension e " \
-	"JOIN pg_catalog.pg_namespace n ON n.oid OPERATOR(pg_catalog.=) e.extnamespace WHERE e.extname OPERATOR(pg_catalog.=) 'zklock'), " \
+	"JOIN pg_catalog.pg_namespace n ON n.oid OPERATOR(pg_catalog.=) e.extnamespace " \
+	"WHERE e.extname OPERATOR(pg_catalog.=) 'zklock'), " \
 	"CASE WHEN server OPERATOR(pg_catalog.~) '^[ -~]*$' THEN server END, pg_catalog.pg_backend_pid(), " \
-	"CASE WHEN timeout OPERATOR(pg_catalog.~) '^[0-9]{1,9}(ms|s|min)$' THEN pg_catalog.date_part('epoch', timeout::pg_catalog.interval) END, " \
+	"CASE WHEN timeout OPERATOR(pg_catalog.~) '^[0-9]{1,9}(ms|s|min)$' " \
+	"THEN pg_catalog.date_part('epoch', timeout::pg_catalog.interval) END, " \
 	"(SELECT pg_catalog.string_agg(CASE WHEN pg_catalog.set_config(name, value, false) IS NOT NULL " \
 	"THEN pg_catalog.format('RESET %%s; ', name) END, '') FROM " OVERRIDES ") " \
-	"FROM pg_catalog.current_setting('zklock.server_name', true) server, pg_catalog.current_setting('zklock.session_timeout', true) timeout"
+	"FROM pg_catalog.current_setting('zklock.server_name', true) server, " \
+	"pg_catalog.current_setting('zklock.session_timeout', true) timeout"
 
 static const char *
 column(const Connection *connection, int number)
@@ -284,14 +294,16 @@ connection_prepare(Connection *connection, bool needs_notices)
 	char		sql[sizeof(PREPARE_SESSION) + 32];
 	ZklTime		session_timeout;
 
-	snprintf(sql, sizeof(sql), PREPARE_SESSION, 2 * connection->options->grace / 1000 + 1000, needs_notices ? "true" : "false");
+	snprintf(sql, sizeof(sql), PREPARE_SESSION, 2 * connection->options->grace / 1000 + 1000,
+			 needs_notices ? "true" : "false");
 	send_statement(connection, sql, NULL, NULL);
 	if (!connection_await(connection, zkl_now() + REPLY_TIMEOUT))
 		return false;
 
 	/* A pooler gives its clients process numbers of its own. */
 	if (strtol(column(connection, COLUMN_PROCESS), NULL, 10) != PQbackendPID(connection->pg))
-		snprintf(connection->resets, sizeof(connection->resets), "%sRESET jit; RESET lock_timeout; RESET statement_timeout",
+		snprintf(connection->resets, sizeof(connection->resets),
+				 "%sRESET jit; RESET lock_timeout; RESET statement_timeout",
 				 column(connection, COLUMN_RESETS));
 
 	/* The server waits up to its session timeout for the record of a job. */
@@ -396,7 +408,8 @@ end_job(Connection *connection, const char *error)
 		return false;
 
 	/* The detail of a loss names its cause, such as the job's timeout. */
-	cause = connection_failed_with(connection, "ZK001") ? PQresultErrorField(connection->result, PG_DIAG_MESSAGE_DETAIL) : NULL;
+	cause = connection_failed_with(connection, "ZK001") ?
+		PQresultErrorField(connection->result, PG_DIAG_MESSAGE_DETAIL) : NULL;
 	if (cause != NULL)
 		report("the attempt at job \"%s\" has failed, because its lock is lost. %s", connection->options->name, cause);
 	else

@@ -146,7 +146,8 @@ count_process(Signalled *result, const Process *process)
 	if (result->count > MAX_NAMES)
 		snprintf(result->names + used, sizeof(result->names) - used, ", and others");
 	else
-		snprintf(result->names + used, sizeof(result->names) - used, "%s%s (%d)", used > 0 ? ", " : "", process->name, (int) process->pid);
+		snprintf(result->names + used, sizeof(result->names) - used, "%s%s (%d)", used > 0 ? ", " : "", process->name,
+				 (int) process->pid);
 }
 
 Signalled

@@ -121,7 +121,8 @@ wait_grace_period(const Options *options, Connection *connection)
 static int
 intercept_signals(void)
 {
-	static const int passed[] = {SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGALRM, SIGWINCH, SIGTTIN, SIGTTOU};
+	static const int passed[] = {SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGALRM, SIGWINCH, SIGTTIN,
+	SIGTTOU};
 	sigset_t	signals;
 	int			fd;
 
@@ -215,7 +216,8 @@ supervise(Wrapper *wrapper, Message *message)
 			if (message->kind == MESSAGE_STARTED)
 				wrapper->group = (pid_t) message->value;
 			else if (message->kind == MESSAGE_LINGERING)
-				report_progress("the command has exited; waiting for the rest of process group %d", (int) wrapper->group);
+				report_progress("the command has exited; waiting for the rest of process group %d",
+								(int) wrapper->group);
 			else if (message->kind == MESSAGE_REFUSED)
 				report("could not signal process %d of the command: %s", (int) message->value, strerror(EPERM));
 			else if (message->kind == MESSAGE_LEFTOVERS)
@@ -319,7 +321,8 @@ run_command(const Options *options, Connection *connection, const sigset_t *comm
 	watched = supervise(&wrapper, &outcome);
 	if (!watched)
 		outcome.kind = kill_command(&wrapper, before_watchdog) ? MESSAGE_STOPPED : MESSAGE_SURVIVED;
-	held = connection_close(connection, watched ? describe_failure(&wrapper, &outcome) : "the watchdog has died") && !wrapper.lost;
+	held = connection_close(connection, watched ? describe_failure(&wrapper, &outcome) : "the watchdog has died") &&
+		!wrapper.lost;
 
 	if (outcome.kind == MESSAGE_SURVIVED)
 		report(SURVIVED_MESSAGE, options->name);

@@ -77,7 +77,8 @@ nesting_export(const char *name, const char *holder, pid_t wrapper_group)
 		return false;
 	fprintf(stream, "%d.%s.%s_", (int) getpgrp(), to_hex(name, entry.name), to_hex(holder, entry.holder));
 	for (const char *rest = getenv(VARIABLE); (rest = read_entry(rest, &entry)) != NULL;)
-		fprintf(stream, "%d.%s.%s_", (int) (entry.group == wrapper_group ? getpgrp() : entry.group), entry.name, entry.holder);
+		fprintf(stream, "%d.%s.%s_", (int) (entry.group == wrapper_group ? getpgrp() : entry.group), entry.name,
+				entry.holder);
 	exported = fclose(stream) == 0 && setenv(VARIABLE, value, 1) == 0;
 	free(value);
 	return exported;

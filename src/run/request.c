@@ -31,7 +31,8 @@
 
 /* JSON has the format of ISO 8601, whatever DateStyle says. */
 #define SELECT_JOB \
-	"SELECT token, outcome, pg_catalog.btrim(pg_catalog.to_json(pg_catalog.timezone('UTC'::pg_catalog.text, tick))::pg_catalog.text, " \
+	"SELECT token, outcome, " \
+	"pg_catalog.btrim(pg_catalog.to_json(pg_catalog.timezone('UTC'::pg_catalog.text, tick))::pg_catalog.text, " \
 	"'\"'::pg_catalog.text) OPERATOR(pg_catalog.||) 'Z'::pg_catalog.text FROM"
 
 typedef struct Request
@@ -121,7 +122,9 @@ wait_for_lock(const Request *request, Connection *connection)
 		snprintf(interval, sizeof(interval), "%" PRId64 " ms", left < 1000 ? 1 : left / 1000);
 		connection_send_call(connection, IF_NOT_HELD, "CALL", "zk_lock_wait", WAIT_ARGUMENTS("$2"), interval);
 	}
-	(void) connection_await(connection, request->deadline == TIME_NEVER ? TIME_NEVER : zkl_now() + (left > 0 ? left : 0) + REPLY_TIMEOUT);
+	(void) connection_await(connection,
+							request->deadline == TIME_NEVER ? TIME_NEVER :
+							zkl_now() + (left > 0 ? left : 0) + REPLY_TIMEOUT);
 	connection->ends_at_notice = false;
 	connection->notified = connection->notified && connection->in_flight;
 	return connection_succeeded(connection);
@@ -154,11 +157,14 @@ refuse_nesting(Connection *connection)
 	detail = PQresultErrorField(connection->result, PG_DIAG_MESSAGE_DETAIL);
 	nesting = nesting_find(options->name, options->job, detail != NULL && strchr(detail, '"') != NULL ? detail : NULL);
 	if (nesting == NESTING_POSSIBLE)
-		report("warning: this run was started under lock \"%s\", and cannot get it until the enclosing zklock-run has ended", options->name);
+		report("warning: this run was started under lock \"%s\", and cannot get it until the enclosing zklock-run has ended",
+			   options->name);
 	if (nesting != NESTING_CERTAIN)
 		return true;
-	report("cannot run %s \"%s\" inside its own command: the enclosing zklock-run holds the lock", options->job ? "job" : "under lock", options->name);
-	close_and_exit(connection, options->job || options->timeout == WAIT_FOREVER ? STATUS_UNAVAILABLE : options->taken_status);
+	report("cannot run %s \"%s\" inside its own command: the enclosing zklock-run holds the lock",
+		   options->job ? "job" : "under lock", options->name);
+	close_and_exit(connection,
+				   options->job || options->timeout == WAIT_FOREVER ? STATUS_UNAVAILABLE : options->taken_status);
 }
 
 /* Returns whether the lock was granted. Exits if it stays taken. */
@@ -184,7 +190,8 @@ acquire(Request *request, Connection *connection)
 		 * A short wait can end before the coordinator answers. Another try
 		 * tells that from an outage.
 		 */
-		if (!wait_for_lock(request, connection) && !(connection_failed_with(connection, "ZK003") && try_lock(connection)))
+		if (!wait_for_lock(request, connection) &&
+			!(connection_failed_with(connection, "ZK003") && try_lock(connection)))
 			return false;
 	}
 	if (PQgetisnull(connection->result, 0, 0))

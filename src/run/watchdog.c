@@ -258,7 +258,8 @@ await_command(Watchdog *watchdog)
 {
 	bool		lingering = false;
 
-	while (!watchdog->lost && !watchdog->wrapper_closed && zkl_now() < time_of_sigterm(watchdog->confirmed_at, watchdog->grace))
+	while (!watchdog->lost && !watchdog->wrapper_closed &&
+		   zkl_now() < time_of_sigterm(watchdog->confirmed_at, watchdog->grace))
 	{
 		handle_events(watchdog, time_of_sigterm(watchdog->confirmed_at, watchdog->grace));
 		if (group_has_ended(watchdog))
@@ -342,7 +343,8 @@ int
 watchdog_start(const Connection *connection, const sigset_t *command_mask)
 {
 	const Options *options = connection->options;
-	Watchdog	watchdog = {.grace = options->grace, .job = options->job, .confirmed_at = connection->confirmed_at, .wrapper_group = getpgrp(), .status = -1};
+	Watchdog	watchdog = {.grace = options->grace, .job = options->job, .confirmed_at = connection->confirmed_at,
+	.wrapper_group = getpgrp(), .status = -1};
 	int			sockets[2];
 	pid_t		pid;
 

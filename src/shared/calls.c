@@ -84,7 +84,8 @@ zkl_calls_latest(const char *job, int64 running_token)
 
 	if (called_at == 0)
 		return DT_NOBEGIN;
-	return running_token != 0 && pg_atomic_read_u64(&entry->token) == (uint64) running_token ? GetCurrentTimestamp() : called_at;
+	return running_token != 0 && pg_atomic_read_u64(&entry->token) == (uint64) running_token ?
+		GetCurrentTimestamp() : called_at;
 }
 
 bool

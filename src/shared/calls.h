@@ -37,7 +37,10 @@ extern void zkl_calls_note(const char *job, int64 token);
 /* Returns the time of the latest call, or DT_NOBEGIN. The call of the attempt with "running_token" lasts until now. */
 extern TimestampTz zkl_calls_latest(const char *job, int64 running_token);
 
-/* Records whether the job's procedure is missing. Returns true if it is, and no such result is less than a minute old. */
+/*
+ * Records whether the job's procedure is missing. Returns true if it is, and no such result is less than a
+ * minute old.
+ */
 extern bool zkl_calls_note_fault(const char *job, bool has_fault);
 
 /* Was it missing at the latest look-up, and has no attempt begun since? */

@@ -121,7 +121,8 @@ review(void)
 	else if (settings_are_valid)
 		appendStringInfoString(&problems, current_problems());
 	else
-		appendStringInfoString(&problems, "The configuration files cannot be parsed. The view pg_file_settings shows the errors.");
+		appendStringInfoString(&problems,
+							   "The configuration files cannot be parsed. The view pg_file_settings shows the errors.");
 
 	if (!settings_are_valid && problems.len == 0)
 	{

@@ -54,7 +54,8 @@ zkl_openssl_text(void)
 void
 zkl_openssl_failed(char *error, size_t size)
 {
-	snprintf(error, size, "OpenSSL cannot set up TLS: %s; check openssl.cnf, and in FIPS mode that the FIPS provider is installed",
+	snprintf(error, size,
+			 "OpenSSL cannot set up TLS: %s; check openssl.cnf, and in FIPS mode that the FIPS provider is installed",
 			 zkl_openssl_text());
 }
 
@@ -80,7 +81,8 @@ describe(const Load *load, const char *predicate, char text[ZKL_TLS_TEXT_SIZE])
 {
 	size_t		hidden = strlen(load->path) > PATH_SHOWN ? strlen(load->path) - PATH_SHOWN : 0;
 
-	snprintf(text, ZKL_TLS_TEXT_SIZE, "%s \"%s%s\" %s", load->setting, hidden > 0 ? "..." : "", load->path + hidden, predicate);
+	snprintf(text, ZKL_TLS_TEXT_SIZE, "%s \"%s%s\" %s", load->setting, hidden > 0 ? "..." : "", load->path + hidden,
+			 predicate);
 }
 
 /* Returns a predicate for a file that OpenSSL has just refused; valid until the thread's next call. */
@@ -179,7 +181,8 @@ describe_damage(const Load *load, const Bundle *bundle, char text[ZKL_TLS_TEXT_S
 static const char *
 certificate_fault(const Bundle *bundle)
 {
-	return bundle->damaged == 0 ? "contains no certificate" : "is damaged or not usable: its first certificate cannot be read";
+	return bundle->damaged == 0 ? "contains no certificate" :
+		"is damaged or not usable: its first certificate cannot be read";
 }
 
 /* ------------------------------------------------------------------------
@@ -259,9 +262,11 @@ note_validity(Load *load, const Bundle *chain)
 			report->not_after = to_time(X509_get0_notAfter(x509));
 	}
 	if (now >= report->not_after)
-		snprintf(predicate, sizeof(predicate), "has a certificate that expired on %s", zkl_tls_date(report->not_after, date));
+		snprintf(predicate, sizeof(predicate), "has a certificate that expired on %s",
+				 zkl_tls_date(report->not_after, date));
 	else if (now < report->not_before)
-		snprintf(predicate, sizeof(predicate), "has a certificate that is not valid before %s", zkl_tls_date(report->not_before, date));
+		snprintf(predicate, sizeof(predicate), "has a certificate that is not valid before %s",
+				 zkl_tls_date(report->not_before, date));
 	else
 		return;
 	describe(load, predicate, report->flaw);
@@ -383,7 +388,8 @@ zkl_tls_load(const ZklTlsFiles *files, const X509 *needed_ca, ZklTlsReport *repo
 	if (load.context == NULL || !can_connect(load.context))
 		zkl_openssl_failed(report->error, sizeof(report->error));
 	else if (is_given(files->cert) != is_given(files->key))
-		snprintf(report->error, sizeof(report->error), "zklock.ssl_cert_file and zklock.ssl_key_file must be set together");
+		snprintf(report->error, sizeof(report->error),
+				 "zklock.ssl_cert_file and zklock.ssl_key_file must be set together");
 	else if ((!is_given(files->ca) || load_file(&load, "zklock.ssl_ca_file", files->ca, use_authorities)) &&
 			 (!is_given(files->cert) ||
 			  (load_file(&load, "zklock.ssl_cert_file", files->cert, use_certificate) &&

@@ -16,7 +16,10 @@
 #define HOUR	((time_t) 3600)
 #define DAY		(24 * HOUR)
 
-/* How often the files are read: while they keep the worker from using its settings, while they have a flaw, and otherwise. */
+/*
+ * How often the files are read: while they keep the worker from using its settings, while they have a flaw,
+ * and otherwise.
+ */
 #define URGENT_PERIOD	ZKL_MS(2000)
 #define FLAW_PERIOD		ZKL_MS(10000)
 #define CALM_PERIOD		ZKL_MS(HOUR * 1000)
@@ -90,7 +93,8 @@ warn_of_expiry(ZklTlsReview *review, const ZklTlsReport *report)
 	review->next_warning = zkl_now() + WARNING_PERIOD;
 	snprintf(message, sizeof(message), "zklock: the certificate in zklock.ssl_cert_file expires on %s",
 			 zkl_tls_date(report->not_after, date));
-	review->host->log(ZKL_LOG_WARNING, message, NULL, "Replace the certificate before then. The next connection uses the new files.");
+	review->host->log(ZKL_LOG_WARNING, message, NULL,
+					  "Replace the certificate before then. The next connection uses the new files.");
 }
 
 bool
@@ -115,11 +119,14 @@ zkl_tls_review(ZklTlsReview *review, bool has_connected, bool is_connected)
 		(unusable || (flawed && !report.flaws_are_accepted && (is_connected || !report.previous_has_expired)));
 
 	if (refused && (unusable || !report.previous_has_expired))
-		snprintf(fault, sizeof(fault), "%s; the previous settings stay in use until this is corrected", unusable ? report.error : report.flaw);
+		snprintf(fault, sizeof(fault), "%s; the previous settings stay in use until this is corrected",
+				 unusable ? report.error : report.flaw);
 	else if (unusable)
-		snprintf(fault, sizeof(fault), "%s; new connections to %s fail until this is corrected", report.error, review->coordinator);
+		snprintf(fault, sizeof(fault), "%s; new connections to %s fail until this is corrected", report.error,
+				 review->coordinator);
 	else if (flawed)
-		snprintf(fault, sizeof(fault), "%s; new connections fail if %s checks client certificates", report.flaw, review->coordinator);
+		snprintf(fault, sizeof(fault), "%s; new connections fail if %s checks client certificates", report.flaw,
+				 review->coordinator);
 	set_trouble(review, ZKL_TROUBLE_TLS_FILES, unusable && !refused ? fault : "");
 	set_trouble(review, ZKL_TROUBLE_TLS_WARNING, unusable && !refused ? "" : fault);
 	log_once(review, review->logged_fault, sizeof(review->logged_fault), fault,
@@ -138,5 +145,6 @@ zkl_tls_review(ZklTlsReview *review, bool has_connected, bool is_connected)
 bool
 zkl_tls_review_is_due(const ZklTlsReview *review)
 {
-	return zkl_tls_fell_back() || zkl_now() >= review->next_check || (review->expires_at != 0 && time(NULL) >= review->expires_at);
+	return zkl_tls_fell_back() || zkl_now() >= review->next_check ||
+		(review->expires_at != 0 && time(NULL) >= review->expires_at);
 }

@@ -221,12 +221,14 @@ watch_heartbeats(bool connected, ZklTime now)
 		ereport(LOG,
 				(errmsg("zklock: heartbeats to %s keep failing", zkl_coordinator_name()),
 				 errdetail("Transactions that hold a lock are aborted whenever the lease lapses."),
-				 errhint("Check %s, the network, and any proxy between them and this server.", zkl_coordinator_name())));
+				 errhint("Check %s, the network, and any proxy between them and this server.",
+						 zkl_coordinator_name())));
 	was_failing = is_failing;
 	if (is_shown == was_shown)
 		return;
 	was_shown = is_shown;
-	snprintf(text, sizeof(text), "heartbeats keep failing or come too late, which aborts lock holders: check %s, the network and any proxy",
+	snprintf(text, sizeof(text),
+			 "heartbeats keep failing or come too late, which aborts lock holders: check %s, the network and any proxy",
 			 zkl_coordinator_name());
 	zkl_trouble_write(ZKL_TROUBLE_KEEP_FAILING, is_shown ? text : "");
 }

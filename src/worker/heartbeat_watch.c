@@ -26,8 +26,10 @@ count_time(ZklHeartbeatWatch *watch, const ZklHeartbeatSample *sample)
 {
 	const ZklHeartbeatSample *last = &watch->last;
 	ZklTime		elapsed = last->now != 0 ? sample->now - last->now : 0;
-	ZklTime		counted = last->connected ? elapsed : clamp(watch->connected_at + sample->timeout / 4 - last->now, elapsed);
-	ZklTime		on_time = last->has_lease ? clamp(watch->acknowledged_at + sample->timeout / 8 - last->now, counted) : 0;
+	ZklTime		counted = last->connected ? elapsed :
+		clamp(watch->connected_at + sample->timeout / 4 - last->now, elapsed);
+	ZklTime		on_time = last->has_lease ?
+		clamp(watch->acknowledged_at + sample->timeout / 8 - last->now, counted) : 0;
 
 	watch->overdue = clamp(clamp(watch->overdue - on_time, sample->timeout) + counted - on_time, sample->timeout);
 	if (last->connected)

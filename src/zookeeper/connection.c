@@ -59,7 +59,8 @@ advance_client(Zk *zk, ZklTime now)
 	if (zk->session != 0 && zk->handshakes >= 2 &&
 		now - Max(zk->written_at, zk->first_handshake) >= 2 * zk_patience(zk) &&
 		now - zk->handshake_at < zk_patience(zk))
-		zk_session_to_end(zk, "ZooKeeper accepts connections, but has not acknowledged a write for twice the session timeout.");
+		zk_session_to_end(zk,
+						  "ZooKeeper accepts connections, but has not acknowledged a write for twice the session timeout.");
 	else if (silent >= (zk->has_connected ? 1 : 6) * zk_patience(zk))
 	{
 		snprintf(detail, sizeof(detail), "The worker tries to resume ZooKeeper session 0x%" PRIx64 ".",
@@ -481,7 +482,8 @@ look_up_hosts(Zk *zk, ZklTime now)
 	else if (zk->link == LINK_NONE && resolved.error != NULL)
 		zk_no_connection(zk, ZKL_TROUBLE_LOOKUP, resolved.error);
 	else if (zk->link == LINK_NONE && now - zk->last_lookup >= RETRY_PERIOD)
-		zk_no_connection(zk, ZKL_TROUBLE_LOOKUP, "could not resolve the names in zklock.hosts: no answer from the name servers yet");
+		zk_no_connection(zk, ZKL_TROUBLE_LOOKUP,
+						 "could not resolve the names in zklock.hosts: no answer from the name servers yet");
 }
 
 /*

@@ -264,7 +264,8 @@ on_heartbeat(Zk *zk, ZklOp *op, ZklTime now)
 	else if (!zk_is_lost_reply(op))
 	{
 		if (op->rc == ZKL_RC_NOAUTH)
-			zk_trouble(zk, ZKL_TROUBLE_PERMISSION, "ZooKeeper does not permit writing this server's member node: not authenticated");
+			zk_trouble(zk, ZKL_TROUBLE_PERMISSION,
+					   "ZooKeeper does not permit writing this server's member node: not authenticated");
 		note_refusal(zk, now);
 	}
 }
@@ -297,7 +298,8 @@ tell_missing_parent(Zk *zk, int rc)
 
 	if (rc == ZKL_RC_NONODE && zk->chroot[0] != '\0')
 	{
-		snprintf(text, sizeof(text), "a parent of zklock.root does not exist in ZooKeeper; zklock.hosts ends in the chroot \"%.120s\": create that node first",
+		snprintf(text, sizeof(text),
+				 "a parent of zklock.root does not exist in ZooKeeper; zklock.hosts ends in the chroot \"%.120s\": create that node first",
 				 zk->chroot);
 		zk_trouble(zk, ZKL_TROUBLE_REFUSED, text);
 	}

@@ -316,7 +316,8 @@ find_other_end(int fd, void *arg)
 	Ends	   *accepted = arg;
 	Ends		ends;
 
-	if (read_ends(fd, &ends) && is_same_address(&ends.local, &accepted->remote) && is_same_address(&ends.remote, &accepted->local))
+	if (read_ends(fd, &ends) && is_same_address(&ends.local, &accepted->remote) &&
+		is_same_address(&ends.remote, &accepted->local))
 		accepted->other_is_ours = true;
 }
 

@@ -31,7 +31,8 @@
 /* A node that gave no version is not queried again for this long. */
 #define SILENT_PERIOD	ZKL_MS(3600 * 1000)
 
-#define ADVICE	" A lock can then have two holders, and a finished tick can run again. Use 3.9.4 or later, or 3.8.5 or later in the 3.8 series."
+#define ADVICE \
+	" A lock can then have two holders, and a finished tick can run again. Use 3.9.4 or later, or 3.8.5 or later in the 3.8 series."
 
 /* Returns NULL for a version without a known fault. doc/zookeeper.md has the same table. */
 const char *
@@ -85,11 +86,13 @@ report_keeper(Zk *zk)
 	VersionQuery *query = &zk->version_query;
 	char		text[ZKL_TROUBLE_SIZE];
 
-	snprintf(text, sizeof(text), "%s is ClickHouse Keeper, on which a lock can have two holders: use ZooKeeper or etcd", query->server);
+	snprintf(text, sizeof(text), "%s is ClickHouse Keeper, on which a lock can have two holders: use ZooKeeper or etcd",
+			 query->server);
 	zk_trouble(zk, ZKL_TROUBLE_KEEPER, text);
 	snprintf(text, sizeof(text), "zklock: %s is ClickHouse Keeper, which is not supported", query->server);
 	if (!query->found_keeper)
-		zk->target.host->log(ZKL_LOG_WARNING, text, "It expires sessions by the wall clock, so a lock can have two holders.",
+		zk->target.host->log(ZKL_LOG_WARNING, text,
+							 "It expires sessions by the wall clock, so a lock can have two holders.",
 							 "Set zklock.hosts to ZooKeeper or etcd.");
 	query->found_keeper = true;
 }
@@ -164,7 +167,8 @@ start_query(Zk *zk)
 	if (!started || !zk->security.tls)
 		return started;
 	if (zkl_relay_find_server(zk->client_addresses, &peer, &server))
-		end->tls = zkl_tls_new(end->fd, ZKL_COORDINATOR_ZOOKEEPER, server.name, &zk->security.in_use, error, sizeof(error));
+		end->tls = zkl_tls_new(end->fd, ZKL_COORDINATOR_ZOOKEEPER, server.name, &zk->security.in_use, error,
+							   sizeof(error));
 	return end->tls != NULL;
 }
 
@@ -177,7 +181,8 @@ continue_query(VersionQuery *query)
 	while (result == ZKL_TLS_OK && query->sent < strlen(COMMAND))
 		result = zkl_endpoint_write(&query->end, &COMMAND[query->sent], strlen(COMMAND) - query->sent, &query->sent);
 	while (result == ZKL_TLS_OK && query->received < sizeof(query->reply) - 1)
-		result = zkl_endpoint_read(&query->end, query->reply + query->received, sizeof(query->reply) - 1 - query->received,
+		result = zkl_endpoint_read(&query->end, query->reply + query->received,
+								   sizeof(query->reply) - 1 - query->received,
 								   &query->received);
 	return result == ZKL_TLS_WAIT_READ || result == ZKL_TLS_WAIT_WRITE;
 }

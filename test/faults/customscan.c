@@ -98,7 +98,8 @@ replace_plan(QueryDesc *query, int eflags)
 {
 	PlannedStmt *stmt = query->plannedstmt;
 
-	if (stmt->rtable != NIL && (is_table(linitial(stmt->rtable), "sharded") || is_table(llast(stmt->rtable), "sharded")))
+	if (stmt->rtable != NIL &&
+		(is_table(linitial(stmt->rtable), "sharded") || is_table(llast(stmt->rtable), "sharded")))
 	{
 		CustomScan *scan = makeNode(CustomScan);
 

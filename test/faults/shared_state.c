@@ -66,7 +66,8 @@ change_lease(int left_ms, int lapses, int sessions)
 	uint64		word = pg_atomic_read_u64(&shared()->lease);
 
 	pg_atomic_write_u64(&shared()->lease,
-						zkl_word_make(zkl_now() + ZKL_MS(left_ms), zkl_word_generation(word) + sessions, zkl_word_lapses(word) + lapses));
+						zkl_word_make(zkl_now() + ZKL_MS(left_ms), zkl_word_generation(word) + sessions,
+									  zkl_word_lapses(word) + lapses));
 }
 
 Datum

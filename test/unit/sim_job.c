@@ -225,7 +225,8 @@ static void
 report(World *w, ZklEnding ending)
 {
 	const ZklCall *call = &w->attempt;
-	ZklReport	end = {.ending = ending, .token = call->token, .caller = zkl_turns_caller(call->caller), .now = w->is.now};
+	ZklReport	end = {.ending = ending, .token = call->token, .caller = zkl_turns_caller(call->caller),
+	.now = w->is.now};
 
 	end.duration = zkl_later(w->is.now - call->now, 1);
 	end.tick_is_over = ending == ZKL_ENDING_DONE || (call->mode == ZKL_JOB_NO_RETRY && w->is.phase >= PHASE_WORKING);
@@ -246,7 +247,8 @@ warn_of_gap(World *w)
 	const ZklProgress *progress = &w->attempt.progress;
 	bool		first_run = progress->last == NONE && progress->unfinished == NONE && progress->skipped_to == NONE;
 
-	if ((first_run && (w->is.start_unknown || !w->attempt.uses_stored)) || plan->abandoned != NONE || plan->abandoned_added != NONE || plan->skipped > 0)
+	if ((first_run && (w->is.start_unknown || !w->attempt.uses_stored)) || plan->abandoned != NONE ||
+		plan->abandoned_added != NONE || plan->skipped > 0)
 		for (int i = 0; w->ticks[i].at < plan->tick; i++)
 			w->ticks[i].owed = false;
 }
@@ -416,7 +418,8 @@ end_pass(World *w, Operation *op)
 Settings
 sim_settings(const World *w)
 {
-	Settings	settings = {period_of(&w->record), w->record.mode, w->record.max_delay, w->record.timeout, NONE, w->is.now};
+	Settings	settings = {period_of(&w->record), w->record.mode, w->record.max_delay, w->record.timeout, NONE,
+	w->is.now};
 
 	return settings;
 }
@@ -426,7 +429,8 @@ static void
 schedule(World *w, Settings settings, bool meets_claim)
 {
 	ZklRecord	record = w->record;
-	ZklDefinition definition = {.old = &w->record, .has_first_at = settings.first_at != NONE, .transaction_start = settings.transaction_start};
+	ZklDefinition definition = {.old = &w->record, .has_first_at = settings.first_at != NONE,
+	.transaction_start = settings.transaction_start};
 	Operation	op;
 
 	begin_operation(w, &op);
@@ -689,7 +693,8 @@ uint64_t
 sim_hash_record(const ZklRecord *r)
 {
 	int64_t		fields[] = {
-		r->schedule[0], r->mode, r->max_delay, r->timeout, r->first_at, r->skipped_to, r->floor, r->first_owed, r->added, r->paused,
+		r->schedule[0], r->mode, r->max_delay, r->timeout, r->first_at, r->skipped_to, r->floor, r->first_owed,
+		r->added, r->paused,
 		r->retry_delay, r->max_attempts, r->last_tick, r->token, r->tick, r->caller[0], r->started_at, r->unreported,
 		r->unreported ? r->attempt_timeout : 0, r->duration, r->failures, r->tried, r->tried_tick, r->found_dead_at,
 		r->error_token, r->error_at, r->owner, r->turns.deadline, r->turns.tick
@@ -710,7 +715,8 @@ sim_hash(const World *w)
 {
 	const ZklCall *call = &w->attempt;
 	int64_t		claims[] = {last_over(w), sim_last_claimed(w)};
-	int64_t		attempt[] = {call->plan.tick, call->plan.skipped, call->mode, call->token, call->now, call->progress.skipped_to};
+	int64_t		attempt[] = {call->plan.tick, call->plan.skipped, call->mode, call->token, call->now,
+	call->progress.skipped_to};
 	uint64_t	hash = mix(sim_hash_record(&w->record), &w->is, sizeof(w->is));
 
 	hash = mix(mix(hash, claims, sizeof(claims)), w->ticks, (size_t) w->is.nticks * sizeof(Tick));

@@ -57,8 +57,10 @@ cron_calendar(const char *schedule, int64_t first_at)
 static void
 test_periods(void)
 {
-	static const ZklPeriod valid[] = {{1, 0, 0}, {0, 1, 0}, {0, 0, SECOND}, {INT32_MAX, 0, 0}, {0, INT32_MAX, 0}, {0, 0, INT64_MAX}};
-	static const ZklPeriod invalid[] = {{0, 0, 0}, {-1, 0, 0}, {0, -1, 0}, {0, 0, -HOUR}, {0, 0, SECOND - 1}, {1, 1, 0}, {0, 1, HOUR}, {1, 0, -HOUR}};
+	static const ZklPeriod valid[] = {{1, 0, 0}, {0, 1, 0}, {0, 0, SECOND}, {INT32_MAX, 0, 0}, {0, INT32_MAX, 0},
+	{0, 0, INT64_MAX}};
+	static const ZklPeriod invalid[] = {{0, 0, 0}, {-1, 0, 0}, {0, -1, 0}, {0, 0, -HOUR}, {0, 0, SECOND - 1}, {1, 1, 0},
+	{0, 1, HOUR}, {1, 0, -HOUR}};
 
 	for (size_t i = 0; i < sizeof(invalid) / sizeof(*invalid); i++)
 		CHECK(!zkl_period_is_valid(invalid[i]), "invalid period %zu is refused", i);
@@ -71,7 +73,8 @@ test_periods(void)
 		CHECK(last >= 0 && zkl_calendar_tick(&calendar, last) < ZKL_CALENDAR_END &&
 			  zkl_calendar_tick(&calendar, last + 1) == ZKL_CALENDAR_NEVER &&
 			  zkl_calendar_tick(&calendar, INT64_MAX) == ZKL_CALENDAR_NEVER &&
-			  zkl_calendar_number(&calendar, INT64_MIN) == -1, "period %zu ends with the calendar, without overflow", i);
+			  zkl_calendar_number(&calendar, INT64_MIN) == -1, "period %zu ends with the calendar, without overflow",
+			  i);
 	}
 	CHECK_INT(ZKL_CALENDAR_BEGIN, date(1, 1, 1), "the calendar begins with the year 1");
 	CHECK_INT(ZKL_CALENDAR_END, date(10000, 1, 1), "and ends with the year 9999");
@@ -118,7 +121,8 @@ test_zones(void)
 	CHECK_INT(zkl_calendar_tick(&daily, 9) - zkl_calendar_tick(&daily, 8), 23 * HOUR, "days follow the wall clock");
 	CHECK_INT(zkl_calendar_tick(&elapsed, 9) - zkl_calendar_tick(&elapsed, 8), DAY, "hours are elapsed time");
 	shift = DAY;
-	CHECK_INT(zkl_calendar_number(&daily, zkl_calendar_tick(&daily, 9)), 10, "a day that the zone skips merges with the next");
+	CHECK_INT(zkl_calendar_number(&daily, zkl_calendar_tick(&daily, 9)), 10,
+			  "a day that the zone skips merges with the next");
 }
 
 static void
@@ -141,17 +145,21 @@ test_cron_clock_changes(void)
 static void
 test_cron_search(void)
 {
-	static const char *const schedules[] = {"* * * * *", "7 3 * * *", "0 0 29 2 *", "*/7 1-5 $ * mon", "59 23 * * fri#5", "15,45 0,23 * * *"};
+	static const char *const schedules[] = {"* * * * *", "7 3 * * *", "0 0 29 2 *", "*/7 1-5 $ * mon",
+	"59 23 * * fri#5", "15,45 0,23 * * *"};
 	ZklCalendar calendar = cron_calendar("* * * * *", ZKL_CALENDAR_BEGIN);
-	ZklProgress progress = {.last = ZKL_CALENDAR_BEGIN, .unfinished = ZKL_CALENDAR_NONE, .skipped_to = ZKL_CALENDAR_NONE};
+	ZklProgress progress = {.last = ZKL_CALENDAR_BEGIN, .unfinished = ZKL_CALENDAR_NONE,
+	.skipped_to = ZKL_CALENDAR_NONE};
 	uint64_t	seed = 1;
 	int			wrong = 0;
 
 	CHECK_INT(zkl_calendar_next(&calendar, INT64_MIN), ZKL_CALENDAR_BEGIN, "cron ticks begin with the calendar");
 	CHECK_INT(zkl_calendar_latest(&calendar, INT64_MAX), ZKL_CALENDAR_END - 60 * SECOND, "and end with it");
-	CHECK(zkl_calendar_next(&calendar, INT64_MAX) == ZKL_CALENDAR_NEVER && zkl_calendar_latest(&calendar, INT64_MIN) == NONE,
+	CHECK(zkl_calendar_next(&calendar, INT64_MAX) == ZKL_CALENDAR_NEVER &&
+		  zkl_calendar_latest(&calendar, INT64_MIN) == NONE,
 		  "there is none beyond");
-	CHECK_INT(zkl_calendar_plan(&calendar, &progress, true, 0, 0).skipped, ZKL_CALENDAR_MAX_COUNT, "a plan does not count for ever");
+	CHECK_INT(zkl_calendar_plan(&calendar, &progress, true, 0, 0).skipped, ZKL_CALENDAR_MAX_COUNT,
+			  "a plan does not count for ever");
 	calendar = cron_calendar("0 0 30 2 *", 0);
 	CHECK(zkl_calendar_next(&calendar, 0) == ZKL_CALENDAR_NEVER && zkl_calendar_latest(&calendar, 999 * DAY) == NONE,
 		  "30 February never comes");
@@ -159,13 +167,15 @@ test_cron_search(void)
 	for (int i = 0; i < 3000; i++)
 	{
 		int64_t		shift = check_between(&seed, -4, 4) * HOUR / 2;
-		int64_t		instant = i % 2 == 0 ? check_between(&seed, 8 * DAY, 10 * DAY) : check_between(&seed, 0, 99999 * DAY);
+		int64_t		instant = i % 2 == 0 ? check_between(&seed, 8 * DAY, 10 * DAY) :
+			check_between(&seed, 0, 99999 * DAY);
 		int64_t		latest;
 
 		calendar = cron_calendar(schedules[check_between(&seed, 0, 5)], -9999 * DAY);
 		calendar.zone = &shift;
 		latest = zkl_calendar_latest(&calendar, instant);
-		wrong += latest > instant || !zkl_calendar_has_tick(&calendar, latest) || zkl_calendar_next(&calendar, latest) <= instant ||
+		wrong += latest > instant || !zkl_calendar_has_tick(&calendar, latest) ||
+			zkl_calendar_next(&calendar, latest) <= instant ||
 			zkl_calendar_next(&calendar, latest) != zkl_calendar_next(&calendar, instant);
 	}
 	CHECK_INT(wrong, 0, "the latest and the next tick of an instant are neighbors");
@@ -180,9 +190,11 @@ test_skips(ZklCalendar calendar)
 	calendar.max_delay = DAY;
 	plan = zkl_calendar_plan(&calendar, &progress, true, 5 * HOUR, 5 * HOUR);
 	CHECK(plan.tick == 3 * HOUR && plan.skipped == 0, "a skip includes its own instant, and is no gap");
-	CHECK_INT(zkl_calendar_plan(&calendar, &progress, true, 3 * HOUR - 1, DAY).verdict, ZKL_VERDICT_NOT_DUE, "skipped ticks are not due");
+	CHECK_INT(zkl_calendar_plan(&calendar, &progress, true, 3 * HOUR - 1, DAY).verdict, ZKL_VERDICT_NOT_DUE,
+			  "skipped ticks are not due");
 	progress.unfinished = HOUR + 1;
-	CHECK_INT(zkl_calendar_plan(&calendar, &progress, true, 5 * HOUR, DAY).tick, 3 * HOUR, "a skip covers a tick of another schedule");
+	CHECK_INT(zkl_calendar_plan(&calendar, &progress, true, 5 * HOUR, DAY).tick, 3 * HOUR,
+			  "a skip covers a tick of another schedule");
 	CHECK_INT(zkl_calendar_closes_at(&calendar, HOUR), DAY + HOUR, "a tick closes after max_delay");
 	calendar.max_delay = 0;
 	CHECK_INT(zkl_calendar_closes_at(&calendar, HOUR), 2 * HOUR, "or else at the next tick");
@@ -239,9 +251,11 @@ test_plans(ZklCalendar calendar)
 		calendar.max_delay = cases[i].max_delay * minute;
 		progress.last = cases[i].last != NONE ? cases[i].last * minute : ZKL_CALENDAR_NONE;
 		progress.unfinished = cases[i].unfinished != NONE ? cases[i].unfinished * minute : ZKL_CALENDAR_NONE;
-		plan = zkl_calendar_plan(&calendar, &progress, cases[i].retry, cases[i].now * minute, cases[i].horizon * minute);
+		plan = zkl_calendar_plan(&calendar, &progress, cases[i].retry, cases[i].now * minute,
+								 cases[i].horizon * minute);
 		CHECK(plan.verdict == cases[i].plan.verdict && plan.tick == cases[i].plan.tick * minute &&
-			  plan.abandoned == (cases[i].plan.gives_up ? progress.unfinished : ZKL_CALENDAR_NONE) && plan.skipped == cases[i].plan.skipped, "%s", cases[i].name);
+			  plan.abandoned == (cases[i].plan.gives_up ? progress.unfinished : ZKL_CALENDAR_NONE) &&
+			  plan.skipped == cases[i].plan.skipped, "%s", cases[i].name);
 	}
 }
 

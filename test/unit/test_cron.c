@@ -19,7 +19,8 @@ are_equal(const char *a, const char *b)
 	ZklPattern	of_b;
 	ZklPatternFault fault;
 
-	return zkl_pattern_parse(a, &of_a, &fault) && zkl_pattern_parse(b, &of_b, &fault) && zkl_pattern_equal(&of_a, &of_b);
+	return zkl_pattern_parse(a, &of_a, &fault) && zkl_pattern_parse(b, &of_b, &fault) &&
+		zkl_pattern_equal(&of_a, &of_b);
 }
 
 static void
@@ -86,22 +87,32 @@ test_translations(void)
 {
 	static const char *const cases[][2] = {
 		{"0 2 ? * MON-FRI", "0 2 * * MON-FRI"}, {"0 2 1 * ?", "0 2 1 * *"}, {"0 2 ? * Monday#2", "0 2 * * Mon#2"},
-		{"0/15 1/4 2/10 February/3 *", "0-59/15 1-23/4 2-31/10 Feb-12/3 *"}, {"1,5/20,40-50/5 * * * *", "1,5-59/20,40-50/5 * * * *"},
-		{"0 2 L * ?", "0 2 $ * *"}, {"0 2 l * *", "0 2 $ * *"}, {"0 2 * may,JUNE-august saturday-Sunday", "0 2 * may,JUN-aug sat-Sun"},
+		{"0/15 1/4 2/10 February/3 *", "0-59/15 1-23/4 2-31/10 Feb-12/3 *"},
+		{"1,5/20,40-50/5 * * * *", "1,5-59/20,40-50/5 * * * *"},
+		{"0 2 L * ?", "0 2 $ * *"}, {"0 2 l * *", "0 2 $ * *"},
+		{"0 2 * may,JUNE-august saturday-Sunday", "0 2 * may,JUN-aug sat-Sun"},
 		{"*/60 */24 * * *", "0 0 * * *"}, {"5/60 3/24 * * *", "5 3 * * *"}, {" 05  8-18/2 $ * 1 ", "05 8-18/2 $ * 1"},
 		{"@Daily", "@Daily"}, {"5  minutes", "5 minutes"}
 	};
 
 	/* The second string is a part of the reason. */
 	static const char *const refused[][2] = {
-		{"0 0 2 * * *", "seconds"}, {"0 0 2 ? * MON 2030", "years"}, {"0 0 2 L * ?", "seconds"}, {"cron(0 2 * * ? *)", "year"},
-		{"0 2 * * * root", "crontab"}, {"0 2 * * * /usr/bin/backup --to a:b c d e", "crontab"}, {"@daily backup", "crontab"},
-		{"CRON_TZ=Europe/Berlin 0 2 * * *", "time zone"}, {"TZ=UTC @daily", "time zone"}, {"0 2 * * * Europe/Berlin", "time zone"},
-		{"@reboot", "start"}, {"@every 1h30m", "interval"}, {"every 5 minutes", "interval"}, {"rate(5 minutes)", "interval"},
-		{"Mon..Fri *-*-* 02:00:00", "systemd"}, {"*:0/15", "systemd"}, {"OnCalendar=daily", "systemd"}, {"quarterly", "systemd"},
-		{"Daily", "@"}, {"0 2 ? * 2", "Quartz"}, {"0 2 ? * mon,6#3", "Quartz"}, {"0 2 * * 1/2", "Sunday"}, {"0 2 * * mon/2", "Sunday"},
-		{"*/90 * * * *", "90 minutes"}, {"0 */48 * * *", "36 hours"}, {"? 2 * * *", "0 to 59"}, {"0 2 1,L * *", "alone"},
-		{"0 2 * * 5L", "0 to 7"}, {"0 2 * * tues", "0 to 7"}, {"60/5 * * * *", "0 to 59"}, {"0, * * * *", "0 to 59"}, {"/60 * * * *", ""}
+		{"0 0 2 * * *", "seconds"}, {"0 0 2 ? * MON 2030", "years"}, {"0 0 2 L * ?", "seconds"},
+		{"cron(0 2 * * ? *)", "year"},
+		{"0 2 * * * root", "crontab"}, {"0 2 * * * /usr/bin/backup --to a:b c d e", "crontab"},
+		{"@daily backup", "crontab"},
+		{"CRON_TZ=Europe/Berlin 0 2 * * *", "time zone"}, {"TZ=UTC @daily", "time zone"},
+		{"0 2 * * * Europe/Berlin", "time zone"},
+		{"@reboot", "start"}, {"@every 1h30m", "interval"}, {"every 5 minutes", "interval"},
+		{"rate(5 minutes)", "interval"},
+		{"Mon..Fri *-*-* 02:00:00", "systemd"}, {"*:0/15", "systemd"}, {"OnCalendar=daily", "systemd"},
+		{"quarterly", "systemd"},
+		{"Daily", "@"}, {"0 2 ? * 2", "Quartz"}, {"0 2 ? * mon,6#3", "Quartz"}, {"0 2 * * 1/2", "Sunday"},
+		{"0 2 * * mon/2", "Sunday"},
+		{"*/90 * * * *", "90 minutes"}, {"0 */48 * * *", "36 hours"}, {"? 2 * * *", "0 to 59"},
+		{"0 2 1,L * *", "alone"},
+		{"0 2 * * 5L", "0 to 7"}, {"0 2 * * tues", "0 to 7"}, {"60/5 * * * *", "0 to 59"}, {"0, * * * *", "0 to 59"},
+		{"/60 * * * *", ""}
 	};
 	char		stored[ZKL_SCHEDULE_MAX + 1];
 	char		longest[ZKL_SCHEDULE_MAX + 1];
@@ -109,12 +120,15 @@ test_translations(void)
 	ZklPatternFault fault;
 
 	for (size_t i = 0; i < lengthof(cases); i++)
-		CHECK(zkl_spelling_parse(cases[i][0], stored, &pattern, &fault) && strcmp(stored, cases[i][1]) == 0, "translation %zu", i);
+		CHECK(zkl_spelling_parse(cases[i][0], stored, &pattern, &fault) && strcmp(stored, cases[i][1]) == 0,
+			  "translation %zu", i);
 	for (size_t i = 0; i < lengthof(refused); i++)
-		CHECK(!zkl_spelling_parse(refused[i][0], stored, &pattern, &fault) && strstr(fault.reason, refused[i][1]) != NULL,
+		CHECK(!zkl_spelling_parse(refused[i][0], stored, &pattern, &fault) &&
+			  strstr(fault.reason, refused[i][1]) != NULL,
 			  "refusal %zu names its cause", i);
 	snprintf(longest, sizeof(longest), "%0*d/5 * * * *", ZKL_SCHEDULE_MAX - 10, 1);
-	CHECK(!zkl_spelling_parse(longest, stored, &pattern, &fault) && strstr(fault.reason, "128") != NULL, "the stored spelling must fit");
+	CHECK(!zkl_spelling_parse(longest, stored, &pattern, &fault) && strstr(fault.reason, "128") != NULL,
+		  "the stored spelling must fit");
 }
 
 int

@@ -133,7 +133,8 @@ settings_for(const World *w, Step step)
 	if (step == OTHER_PERIOD || step == OTHER_PERIOD_LATE)
 		settings.period = settings.period == 60 ? 45 : 60;
 	if (step == OTHER_MAX_DELAY)
-		settings.max_delay = max_delays[settings.max_delay == max_delays[0] ? 1 : settings.max_delay == max_delays[1] ? 2 : 0];
+		settings.max_delay = max_delays[settings.max_delay == max_delays[0] ? 1 :
+										settings.max_delay == max_delays[1] ? 2 : 0];
 	if (step == OTHER_TIMEOUT)
 		settings.timeout = settings.timeout == 0 ? 10 * MINUTE : 0;
 	if (step >= NEXT_MODE && step <= PREVIOUS_MODE_LATE)
@@ -200,7 +201,8 @@ take_step(World *w, Step step)
 		case LIMIT:
 			return zkl_change_retry(record, record->retry_delay, !record->max_attempts) == ZKL_CHANGE_OK;
 		case DELAY:
-			return zkl_change_retry(record, record->retry_delay == 0 ? 10 * MINUTE : 0, record->max_attempts) == ZKL_CHANGE_OK;
+			return zkl_change_retry(record, record->retry_delay == 0 ? 10 * MINUTE : 0,
+									record->max_attempts) == ZKL_CHANGE_OK;
 		case UNSCHEDULE:
 			sim_unschedule(w);
 			break;
@@ -293,7 +295,8 @@ check_ticks(World *w, const Row *before, const Row *row)
 {
 	ZklCalendar calendar = sim_calendar(&w->record);
 	bool		told = w->seen.warned ||
-		(w->is.exists && (row->record.error_at != before->record.error_at || strcmp(row->record.error, before->record.error) != 0));
+		(w->is.exists &&
+		 (row->record.error_at != before->record.error_at || strcmp(row->record.error, before->record.error) != 0));
 
 	for (Tick *tick = w->ticks; tick < w->ticks + w->is.nticks; tick++)
 	{
@@ -329,14 +332,16 @@ static bool
 replaces_cause(const World *w, const Row *before, const Row *row)
 {
 	return w->seen.read_progress && !w->seen.refused && !w->is.loss_untold && w->is.failure == FAILURE_YES &&
-		w->is.phase == PHASE_NONE && row->record.token == before->record.token && (w->is.target_row == ZKL_ROW_HAS_PROGRESS || before->record.owner != 0) &&
+		w->is.phase == PHASE_NONE && row->record.token == before->record.token &&
+		(w->is.target_row == ZKL_ROW_HAS_PROGRESS || before->record.owner != 0) &&
 		strstr(before->record.error, "error") != NULL && strstr(row->record.error, "error") == NULL;
 }
 
 static Rule
 check_view(World *w, const Row *row)
 {
-	bool		hangs = w->is.phase != PHASE_NONE && !w->is.orphan && row->record.unreported && w->is.attempt_timeout > 0 &&
+	bool		hangs = w->is.phase != PHASE_NONE && !w->is.orphan && row->record.unreported &&
+		w->is.attempt_timeout > 0 &&
 		w->is.now > w->attempt.now + w->is.attempt_timeout;
 
 	if (w->is.loss_untold && w->seen.read_progress)
@@ -349,7 +354,8 @@ check_view(World *w, const Row *row)
 		return KEPT;
 	if ((w->is.failure == FAILURE_YES || hangs) && !has_state(row, "failing"))
 		return HIDES_NOTHING;
-	if (row->state.reason != NULL ? !hangs && !w->is.may_be_off : has_state(row, "failing") && w->is.failure == FAILURE_NO)
+	if (row->state.reason != NULL ? !hangs && !w->is.may_be_off :
+		has_state(row, "failing") && w->is.failure == FAILURE_NO)
 		return INVENTS_NOTHING;
 	if ((w->seen.told_of_lack && !w->is.target_has_lost) || calls_done_tick_skipped(w, row))
 		return INVENTS_NOTHING;
@@ -459,7 +465,8 @@ can_register_again(const World *state)
 	Settings	settings = sim_settings(&w);
 
 	settings.first_at = w.record.first_at;
-	if (!w.is.exists || (settings.mode == ZKL_JOB_TARGET && settings.first_at != NONE && sim_last_claimed(&w) >= settings.first_at))
+	if (!w.is.exists ||
+		(settings.mode == ZKL_JOB_TARGET && settings.first_at != NONE && sim_last_claimed(&w) >= settings.first_at))
 		return true;
 	sim_unschedule(&w);
 	sim_schedule(&w, settings);
@@ -472,7 +479,8 @@ survives_storage(const World *w)
 	char		text[ZKL_RECORD_SIZE];
 	ZklRecord	read;
 
-	return zkl_record_read(text, zkl_record_write(&w->record, text), &read) && sim_hash_record(&read) == sim_hash_record(&w->record);
+	return zkl_record_read(text, zkl_record_write(&w->record, text), &read) &&
+		sim_hash_record(&read) == sim_hash_record(&w->record);
 }
 
 /* ------------------------------------------------------------------------
@@ -592,7 +600,8 @@ explore_from(ZklJobMode mode, int64_t max_delay, const Step *opening, int depth)
 	World		w;
 	int			taken = 0;
 
-	snprintf(search.start, sizeof(search.start), "schedule in mode %s, max_delay %d min", zkl_job_modes[mode], (int) (max_delay / MINUTE));
+	snprintf(search.start, sizeof(search.start), "schedule in mode %s, max_delay %d min", zkl_job_modes[mode],
+			 (int) (max_delay / MINUTE));
 	sim_init(&w);
 	sim_schedule(&w, settings);
 	for (; opening[taken] != STEPS; taken++)
@@ -608,7 +617,8 @@ main(int argc, char **argv)
 
 	if (argc > 3 || max_depth < 1 || max_depth > MAX_DEPTH || awaited < KEPT || awaited >= RULES)
 	{
-		fprintf(stderr, "usage: test_job_explorer [DEPTH [RULE]], with a depth from 1 to %d and a rule from 1 to %d\n", MAX_DEPTH, RULES - 1);
+		fprintf(stderr, "usage: test_job_explorer [DEPTH [RULE]], with a depth from 1 to %d and a rule from 1 to %d\n",
+				MAX_DEPTH, RULES - 1);
 		return 2;
 	}
 	search.awaited = (Rule) awaited;
@@ -618,7 +628,8 @@ main(int argc, char **argv)
 			for (int i = 0; i < lengthof(max_delays); i++)
 				for (int j = 0; j < lengthof(openings); j++)
 					explore_from(mode, max_delays[i], openings[j], depth);
-		printf("# depth %d: %ld states, %.1f s of processor time\n", depth, search.states, (double) clock() / CLOCKS_PER_SEC);
+		printf("# depth %d: %ld states, %.1f s of processor time\n", depth, search.states,
+			   (double) clock() / CLOCKS_PER_SEC);
 		fflush(stdout);
 	}
 	for (Rule rule = ONCE; rule < RULES; rule++)

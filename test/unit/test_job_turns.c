@@ -49,7 +49,8 @@ test_examples(void)
 
 	call.closes_at = 60 * SECOND;
 	finds_busy(&turns, call, 3);
-	CHECK(!runs(&turns, call, 2, 20 * SECOND) && !runs(&turns, call, 2, 29 * SECOND) && runs(&turns, call, 2, 30 * SECOND),
+	CHECK(!runs(&turns, call, 2, 20 * SECOND) && !runs(&turns, call, 2, 29 * SECOND) &&
+		  runs(&turns, call, 2, 30 * SECOND),
 		  "no caller yields in the second half of a short tick");
 	CHECK(!runs(&turns, call, 2, 0) && runs(&turns, call, 3, 0), "but the waiting caller keeps its place");
 	finds_busy(&turns, call, 2);
@@ -64,7 +65,8 @@ test_examples(void)
 	call.closes_at = 60 * SECOND;
 	finds_busy(&turns, call, 3);
 	zkl_turns_success(&turns, false);
-	CHECK(runs(&turns, call, 2, 0) && !runs(&turns, call, 2, 0), "a success ends the yielding, but the callers stay known");
+	CHECK(runs(&turns, call, 2, 0) && !runs(&turns, call, 2, 0),
+		  "a success ends the yielding, but the callers stay known");
 	turns.deadline = 999 * MINUTE;
 	CHECK(!runs(&turns, call, 2, 0) && turns.deadline == 30 * SECOND, "a deadline from a wrong clock is replaced");
 
@@ -119,7 +121,8 @@ simulate(uint64_t seed, int *served)
 	int			broken = 0;
 
 	for (int i = 0; i < n; i++)
-		callers[i].gone_at = i > 0 && check_between(&seed, 0, 3) == 0 ? check_between(&seed, 0, 200 * MINUTE) : INT64_MAX;
+		callers[i].gone_at = i > 0 && check_between(&seed, 0, 3) == 0 ? check_between(&seed, 0, 200 * MINUTE) :
+			INT64_MAX;
 	for (int step = 0; step < 1000; step++)
 	{
 		int			me = 0;

@@ -72,7 +72,8 @@ test_handshake(void)
 	begin_script(4000);
 	CHECK(rig_login(&rig, NULL, "", script, script_len), "without SASL, the handshake is all");
 	check_fails("closed", "no SASL reply");
-	CHECK_INT(rig.nsent[ZKL_SIDE_LIBRARY], HANDSHAKE_REPLY_SIZE, "the library has the handshake's reply before SASL ends");
+	CHECK_INT(rig.nsent[ZKL_SIDE_LIBRARY], HANDSHAKE_REPLY_SIZE,
+			  "the library has the handshake's reply before SASL ends");
 
 	begin_script(0);
 	CHECK(!rig_login(&rig, &zkl_digest_md5, credentials_file, script, script_len) && rig.failure.text[0] == '\0',

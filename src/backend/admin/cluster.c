@@ -89,7 +89,8 @@ raise_refused(const ZklQuestion *question, const ZklDesk *answer)
 	ereport(ERROR,
 			(errcode(answer->result == ZKL_ANSWER_DENIED ? ERRCODE_INSUFFICIENT_PRIVILEGE :
 					 ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
-			 errmsg("%s rejected a request to list \"%s\"", zkl_coordinator_name(), zkl_text_for_message(question->name)),
+			 errmsg("%s rejected a request to list \"%s\"", zkl_coordinator_name(),
+					zkl_text_for_message(question->name)),
 			 errdetail("%s", zkl_text_for_message(answer->text))));
 }
 

@@ -69,7 +69,8 @@ zkl_cluster_servers(PG_FUNCTION_ARGS)
 
 		if (page->result != ZKL_ANSWER_OK)
 			ereport(ERROR,
-					(errcode(page->result == ZKL_ANSWER_DENIED ? ERRCODE_INSUFFICIENT_PRIVILEGE : ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
+					(errcode(page->result == ZKL_ANSWER_DENIED ? ERRCODE_INSUFFICIENT_PRIVILEGE :
+							 ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
 					 errmsg("%s rejected a request to list its servers", zkl_coordinator_name()),
 					 errdetail("%s", zkl_text_for_message(page->text))));
 

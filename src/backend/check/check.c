@@ -122,7 +122,8 @@ run_check(ZklCheck *check, void (*run) (ZklCheck *))
 	if (error->sqlerrcode == ZKL_ERRCODE_COORDINATOR_UNAVAILABLE)
 		check->has_coordinator = false;
 	zkl_check_report(check, ZKL_CHECK_ERROR, NULL,
-					 psprintf("The check has failed: %s.%s%s", error->message, error->detail != NULL ? " " : "", error->detail != NULL ? error->detail : ""),
+					 psprintf("The check has failed: %s.%s%s", error->message, error->detail != NULL ? " " : "",
+							  error->detail != NULL ? error->detail : ""),
 					 error->hint);
 }
 
@@ -158,7 +159,8 @@ zkl_check(PG_FUNCTION_ARGS)
 		if (checks[i].needs != NEEDS_NOTHING && zkl_shared == NULL)
 			continue;
 		if (checks[i].needs == NEEDS_COORDINATOR && !check.has_coordinator)
-			zkl_check_report(&check, ZKL_CHECK_WARNING, NULL, "This was not checked, because the coordinator does not answer.", NULL);
+			zkl_check_report(&check, ZKL_CHECK_WARNING, NULL,
+							 "This was not checked, because the coordinator does not answer.", NULL);
 		else
 			run_check(&check, checks[i].run);
 	}

@@ -33,8 +33,12 @@ typedef struct ZklCheck
 	List	   *findings;
 } ZklCheck;
 
-/* Adds a finding. A null subject is that of the running check; "hint" can be NULL. Texts are in the database's encoding. */
-extern void zkl_check_report(ZklCheck *check, ZklCheckStatus status, const char *subject, const char *detail, const char *hint);
+/*
+ * Adds a finding. A null subject is that of the running check; "hint" can be NULL. Texts are in the
+ * database's encoding.
+ */
+extern void zkl_check_report(ZklCheck *check, ZklCheckStatus status, const char *subject, const char *detail,
+							 const char *hint);
 
 /* Runs a query with only pg_catalog in the search path. Returns the number of its rows. */
 extern int	zkl_check_query(const char *sql);

@@ -60,15 +60,18 @@ static const char unguarded[] =
 static const char only_for_replicas[] =
 "SELECT tgrelid::regclass, tgrelid::regclass, tgname FROM pg_trigger t JOIN pg_proc p ON p.oid = tgfoid "
 "WHERE tgenabled = 'R' AND (proname = 'zk_fence_guard' OR prosrc ~* 'zk_fence_require') AND NOT EXISTS ( "
-"SELECT FROM pg_trigger WHERE (tgrelid, tgfoid) = (t.tgrelid, t.tgfoid) AND tgenabled IN ('O', 'A') AND tgtype & t.tgtype & 28 <> 0)";
+"SELECT FROM pg_trigger WHERE (tgrelid, tgfoid) = (t.tgrelid, t.tgfoid) "
+"AND tgenabled IN ('O', 'A') AND tgtype & t.tgtype & 28 <> 0)";
 
 void
 zkl_check_guards(ZklCheck *check)
 {
-	int			nrows = zkl_check_query(psprintf("SELECT unguarded, guarded, quote_ident(u.tgname), CASE WHEN unguarded = guarded THEN tgenabled ELSE 'O' END, "
+	int			nrows = zkl_check_query(psprintf("SELECT unguarded, guarded, quote_ident(u.tgname), "
+												 "CASE WHEN unguarded = guarded THEN tgenabled ELSE 'O' END, "
 												 "unguarded = guarded AND tgtype & 1 = 0 AND coalesce(tgoldtable, tgnewtable) IS NOT NULL "
 												 "FROM ((%s) UNION %s) u JOIN pg_trigger t ON (t.tgrelid, t.tgname) = (guarded, u.tgname) "
-												 "WHERE tgenabled <> 'D' OR unguarded = guarded ORDER BY tgenabled <> 'D', 1, 2, 3", unguarded, only_for_replicas));
+												 "WHERE tgenabled <> 'D' OR unguarded = guarded ORDER BY tgenabled <> 'D', 1, 2, 3",
+												 unguarded, only_for_replicas));
 
 	for (int row = 0; row < Min(nrows, ZKL_CHECK_MAX_ROWS); row++)
 	{
@@ -79,19 +82,23 @@ zkl_check_guards(ZklCheck *check)
 			zkl_check_report(check, ZKL_CHECK_WARNING, subject, psprintf("The guard %s is disabled.", guard),
 							 "Enable it with ALTER TABLE ... ENABLE TRIGGER. During maintenance, this can be intended.");
 		else if (zkl_check_value(row, 3)[0] == 'R')
-			zkl_check_report(check, ZKL_CHECK_WARNING, subject, psprintf("The guard %s fires only for replication.", guard),
+			zkl_check_report(check, ZKL_CHECK_WARNING, subject,
+							 psprintf("The guard %s fires only for replication.", guard),
 							 "Use ENABLE ALWAYS TRIGGER to cover ordinary writes too. On a subscriber, this can be intended.");
 		else if (zkl_check_value(row, 4)[0] == 't')
 			zkl_check_report(check, ZKL_CHECK_WARNING, subject,
-							 psprintf("The guard %s reads transition tables, which lack the rows that MERGE moves to another partition.", guard),
+							 psprintf("The guard %s reads transition tables, which lack the rows that MERGE moves to another partition.",
+									  guard),
 							 "Replace it with a row trigger, as in the manual's example tenant_guard.sql.");
 		else
-			zkl_check_report(check, ZKL_CHECK_WARNING, subject, psprintf("A write that names this table does not fire the guard %s.", guard),
+			zkl_check_report(check, ZKL_CHECK_WARNING, subject,
+							 psprintf("A write that names this table does not fire the guard %s.", guard),
 							 "Create or enable the same guard on this table and its partitions. This can be intended if no other writer has privileges on it.");
 	}
 	if (nrows > ZKL_CHECK_MAX_ROWS)
 		zkl_check_report(check, ZKL_CHECK_WARNING, NULL, psprintf("In all, there are %d ways to pass a guard.", nrows),
 						 "The manual's example unguarded.sql lists them.");
 	else if (nrows == 0)
-		zkl_check_report(check, ZKL_CHECK_OK, NULL, "No guard is disabled, and no write can pass one through another table.", NULL);
+		zkl_check_report(check, ZKL_CHECK_OK, NULL,
+						 "No guard is disabled, and no write can pass one through another table.", NULL);
 }

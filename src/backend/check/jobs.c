@@ -36,8 +36,10 @@ static const struct
 }			problems[PROBLEMS] = {
 	[FAILING] = {ZKL_CHECK_ERROR, "are failing", "Remove the cause, or give the tick up with zk_job_skip."},
 	[OVERDUE] = {ZKL_CHECK_ERROR, "are overdue", "Check running_tick in zk_jobs, and that the servers call the job."},
-	[NO_PROCEDURE] = {ZKL_CHECK_ERROR, "call a procedure that does not exist", "The server log has PostgreSQL's message. Correct the command, or create the procedure."},
-	[CALLS_FAIL] = {ZKL_CHECK_WARNING, "have calls that fail", "The error names its caller, which cannot take the job over. This row disappears at most six minutes after the last error."},
+	[NO_PROCEDURE] = {ZKL_CHECK_ERROR, "call a procedure that does not exist",
+	"The server log has PostgreSQL's message. Correct the command, or create the procedure."},
+	[CALLS_FAIL] = {ZKL_CHECK_WARNING, "have calls that fail",
+	"The error names its caller, which cannot take the job over. This row disappears at most six minutes after the last error."},
 	[NOT_CALLED] = {ZKL_CHECK_WARNING, "are not called by this server",
 	"Let a scheduler call the job each minute, and read its log, such as cron.job_run_details. This can be intended if only other servers are to run the job."}
 };
@@ -81,13 +83,16 @@ describe(int row, int problem)
 	switch (problem)
 	{
 		case FAILING:
-			return has_value(row, COLUMN_STATE, "failing") ? psprintf("The job is failing: %s", error != NULL ? error : "no error is recorded") : NULL;
+			return has_value(row, COLUMN_STATE, "failing") ?
+				psprintf("The job is failing: %s", error != NULL ? error : "no error is recorded") : NULL;
 		case OVERDUE:
 			return has_value(row, COLUMN_STATE, "overdue") ?
-				psprintf("The job is overdue. Its next tick is %s.%s", zkl_check_value(row, COLUMN_NEXT_TICK), error != NULL ? psprintf(" Its last error is: %s", error) : "") : NULL;
+				psprintf("The job is overdue. Its next tick is %s.%s", zkl_check_value(row, COLUMN_NEXT_TICK),
+						 error != NULL ? psprintf(" Its last error is: %s", error) : "") : NULL;
 		case NO_PROCEDURE:
 			zkl_check_shown_name(zkl_check_value(row, COLUMN_NAME), lock);
-			return !RecoveryInProgress() && zkl_calls_has_fault(lock) ? "This server's command for the job calls a procedure that does not exist." : NULL;
+			return !RecoveryInProgress() && zkl_calls_has_fault(lock) ?
+				"This server's command for the job calls a procedure that does not exist." : NULL;
 		case CALLS_FAIL:
 			if (has_value(row, COLUMN_CALLS_FAIL, "t"))
 				return psprintf("A call has failed before its attempt: %s", error);
@@ -95,8 +100,10 @@ describe(int row, int problem)
 		default:
 			if (RecoveryInProgress() || has_value(row, COLUMN_IS_CALLED, "t"))
 				return NULL;
-			return called_at == NULL ? "This server has not called the job since it started, so it would not take the job over." :
-				psprintf("This server last called the job at %s. It must do so at least every five minutes to take the job over.", called_at);
+			return called_at == NULL ?
+				"This server has not called the job since it started, so it would not take the job over." :
+				psprintf("This server last called the job at %s. It must do so at least every five minutes to take the job over.",
+						 called_at);
 	}
 }
 
@@ -104,10 +111,15 @@ describe(int row, int problem)
 void
 zkl_check_jobs(ZklCheck *check)
 {
-	int			njobs = zkl_check_query(psprintf("SELECT name, state, last_error, coalesce(next_tick::text, 'unknown'), date_trunc('second', last_called_at), last_called_at > " RECENT ", "
+	int			njobs = zkl_check_query(psprintf("SELECT name, state, last_error, "
+												 "coalesce(next_tick::text, 'unknown'), "
+												 "date_trunc('second', last_called_at), "
+												 "last_called_at > " RECENT ", "
 												 "state IN ('idle', 'running') AND last_error ~ ': [0-9A-Z]{5}: ' AND last_error_at > "
-												 "greatest(" RECENT ", last_started_at + coalesce(last_duration, '0') + interval '1 second') "
-												 "FROM %s.zk_jobs() WHERE state IS NOT NULL ORDER BY name", check->schema));
+												 "greatest(" RECENT ", last_started_at + "
+												 "coalesce(last_duration, '0') + interval '1 second') "
+												 "FROM %s.zk_jobs() WHERE state IS NOT NULL ORDER BY name",
+												 check->schema));
 	int			counts[PROBLEMS] = {0};
 	int			paused = 0;
 	int			healthy = 0;
@@ -123,7 +135,9 @@ zkl_check_jobs(ZklCheck *check)
 
 			is_healthy &= detail == NULL;
 			if (detail != NULL && ++counts[problem] <= ZKL_CHECK_MAX_ROWS)
-				zkl_check_report(check, problems[problem].status, psprintf("job \"%s\"", zkl_check_value(row, COLUMN_NAME)), detail, problems[problem].hint);
+				zkl_check_report(check, problems[problem].status,
+								 psprintf("job \"%s\"", zkl_check_value(row, COLUMN_NAME)), detail,
+								 problems[problem].hint);
 		}
 		paused += is_paused;
 		healthy += is_healthy;
@@ -131,6 +145,8 @@ zkl_check_jobs(ZklCheck *check)
 	for (int problem = 0; problem < PROBLEMS; problem++)
 		if (counts[problem] > ZKL_CHECK_MAX_ROWS)
 			zkl_check_report(check, problems[problem].status, NULL,
-							 psprintf("In all, %d jobs %s. The view zk_jobs lists every job.", counts[problem], problems[problem].summary), problems[problem].hint);
-	zkl_check_report(check, ZKL_CHECK_OK, NULL, psprintf("Scheduled jobs: %d. Without a problem: %d. Paused: %d.", njobs, healthy, paused), NULL);
+							 psprintf("In all, %d jobs %s. The view zk_jobs lists every job.", counts[problem],
+									  problems[problem].summary), problems[problem].hint);
+	zkl_check_report(check, ZKL_CHECK_OK, NULL,
+					 psprintf("Scheduled jobs: %d. Without a problem: %d. Paused: %d.", njobs, healthy, paused), NULL);
 }

@@ -41,27 +41,33 @@ void
 zkl_check_library(ZklCheck *check)
 {
 	if (zkl_shared == NULL && GetConfigOption("zklock.hosts", true, false) != NULL)
-		zkl_check_report(check, ZKL_CHECK_WARNING, NULL, "This server sets zklock.hosts, but does not preload zklock. It cannot acquire locks or run jobs.",
+		zkl_check_report(check, ZKL_CHECK_WARNING, NULL,
+						 "This server sets zklock.hosts, but does not preload zklock. It cannot acquire locks or run jobs.",
 						 "Add zklock to shared_preload_libraries, and restart. For a target, this can be intended.");
 	else if (zkl_shared == NULL)
-		zkl_check_report(check, ZKL_CHECK_OK, NULL, "This server does not preload zklock. It can check tokens, but cannot acquire locks.",
+		zkl_check_report(check, ZKL_CHECK_OK, NULL,
+						 "This server does not preload zklock. It can check tokens, but cannot acquire locks.",
 						 "That suffices for a target. To acquire locks here, add zklock to shared_preload_libraries, and restart.");
 	else if (zkl_guard_is_first())
 		zkl_check_report(check, ZKL_CHECK_OK, NULL, "zklock is the first entry in shared_preload_libraries.", NULL);
 	else
-		zkl_check_report(check, ZKL_CHECK_WARNING, NULL, ZKL_NOT_FIRST_MESSAGE ". " ZKL_NOT_FIRST_DETAIL, ZKL_NOT_FIRST_HINT " In that case, this is intended.");
+		zkl_check_report(check, ZKL_CHECK_WARNING, NULL, ZKL_NOT_FIRST_MESSAGE ". " ZKL_NOT_FIRST_DETAIL,
+						 ZKL_NOT_FIRST_HINT " In that case, this is intended.");
 }
 
 void
 zkl_check_catalog(ZklCheck *check)
 {
-	char	   *version = zkl_check_query("SELECT extversion FROM pg_extension WHERE extname = 'zklock'") == 1 ? zkl_check_value(0, 0) : NULL;
+	char	   *version = zkl_check_query("SELECT extversion FROM pg_extension WHERE extname = 'zklock'") == 1 ?
+		zkl_check_value(0, 0) : NULL;
 
 	if (version != NULL && strcmp(version, ZKLOCK_VERSION) == 0)
-		zkl_check_report(check, ZKL_CHECK_OK, NULL, "The extension and the library have version " ZKLOCK_VERSION ".", NULL);
+		zkl_check_report(check, ZKL_CHECK_OK, NULL, "The extension and the library have version " ZKLOCK_VERSION ".",
+						 NULL);
 	else
 		zkl_check_report(check, ZKL_CHECK_WARNING, NULL,
-						 psprintf("The extension has version %s in this database, and the library has version " ZKLOCK_VERSION ".", version),
+						 psprintf("The extension has version %s in this database, "
+								  "and the library has version " ZKLOCK_VERSION ".", version),
 						 "Run ALTER EXTENSION zklock UPDATE on the primary, once all its standbys have the new library. Until then, this can be intended.");
 }
 
@@ -78,7 +84,8 @@ await_start(void)
 	char		version[ZKL_TROUBLE_SIZE];
 	ZklTime		until = zkl_now() + ZKL_MS(START_MS);
 
-	while (!zkl_config_is_disabled() && zkl_now() < until && !(has_lease() && zkl_text_read(&zkl_shared->version, version)))
+	while (!zkl_config_is_disabled() && zkl_now() < until &&
+		   !(has_lease() && zkl_text_read(&zkl_shared->version, version)))
 		zkl_sleep(20, &wait_event, "ZklockCheck");
 }
 
@@ -92,20 +99,26 @@ zkl_check_session(ZklCheck *check)
 	await_start();
 	check->has_coordinator = has_lease();
 	if (config[0] != '\0')
-		zkl_check_report(check, zkl_config_is_disabled() ? ZKL_CHECK_ERROR : ZKL_CHECK_WARNING, "settings", shown(config), NULL);
+		zkl_check_report(check, zkl_config_is_disabled() ? ZKL_CHECK_ERROR : ZKL_CHECK_WARNING, "settings",
+						 shown(config), NULL);
 	if (check->has_coordinator)
 		zkl_check_report(check, ZKL_CHECK_OK, NULL,
 						 psprintf("This server has a session with %s%s.", zkl_coordinator_name(),
-								  zkl_text_read(&zkl_shared->server, server) ? psprintf(" at %s", shown(server)) : ""), NULL);
+								  zkl_text_read(&zkl_shared->server, server) ? psprintf(" at %s", shown(server)) : ""),
+						 NULL);
 	else
-		zkl_check_report(check, ZKL_CHECK_ERROR, NULL, psprintf("This server has no lease from %s, so it cannot acquire locks.", zkl_coordinator_name()),
+		zkl_check_report(check, ZKL_CHECK_ERROR, NULL,
+						 psprintf("This server has no lease from %s, so it cannot acquire locks.",
+								  zkl_coordinator_name()),
 						 "If no other row names the cause, read the lines of the server log that begin with \"zklock:\".");
 	if (zkl_config_is_disabled())
 		return;
 	zkl_trouble_entries(causes);
 	for (int cause = 0; cause < ZKL_TROUBLES; cause++)
 		if (causes[cause] != NULL)
-			zkl_check_report(check, cause < ZKL_TROUBLE_KEEP_FAILING || cause == ZKL_TROUBLE_KEEPER ? ZKL_CHECK_ERROR : ZKL_CHECK_WARNING,
+			zkl_check_report(check,
+							 cause < ZKL_TROUBLE_KEEP_FAILING || cause == ZKL_TROUBLE_KEEPER ? ZKL_CHECK_ERROR :
+							 ZKL_CHECK_WARNING,
 							 "trouble", shown(causes[cause]), "See \"Troubleshooting\" in the manual.");
 }
 
@@ -125,7 +138,8 @@ zkl_check_version(ZklCheck *check)
 	if (!zkl_text_read(&zkl_shared->version, version))
 	{
 		/* Some recommended versions of etcd hide it from the manual's user. */
-		zkl_check_report(check, is_zookeeper() ? ZKL_CHECK_WARNING : ZKL_CHECK_OK, NULL, psprintf("%s has not reported its version.", zkl_coordinator_name()),
+		zkl_check_report(check, is_zookeeper() ? ZKL_CHECK_WARNING : ZKL_CHECK_OK, NULL,
+						 psprintf("%s has not reported its version.", zkl_coordinator_name()),
 						 psprintf("Compare it with the manual's recommended versions yourself. %s",
 								  is_zookeeper() ? "This can be intended, if ZooKeeper's command srvr is disabled." :
 								  "Before 3.5.32 and 3.6.12, etcd can hide its version and the size of its database from users other than root."));
@@ -144,7 +158,8 @@ zkl_check_timeout(ZklCheck *check)
 	int			timeout = (int) (pg_atomic_read_u64(&zkl_shared->health.timeout) / 1000);
 	int			tick = zkl_server_tick_time > 0 ? zkl_server_tick_time : USUAL_TICK_MS;
 	int			outage = USUAL_SYNC_LIMIT * tick + timeout / 4 + ELECTION_MS;
-	int			survived = timeout - (zkl_server_tick_time > 0 ? tick / 2 : timeout / 4) - timeout / 8 - Max(timeout / 10, 500);
+	int			survived = timeout - (zkl_server_tick_time > 0 ? tick / 2 : timeout / 4) -
+		timeout / 8 - Max(timeout / 10, 500);
 	char	   *detail = psprintf("The session timeout is %g s.", timeout / 1000.0);
 
 	if (!is_zookeeper() || outage <= survived)
@@ -164,15 +179,18 @@ zkl_check_tcp(ZklCheck *check)
 	char	   *missing;
 
 	(void) zkl_check_query("SELECT string_agg(name, ', ' ORDER BY name) FROM pg_settings JOIN (VALUES "
-						   "('tcp_keepalives_idle', " CppAsString2(MAX_TCP_SECONDS) "), ('tcp_keepalives_interval', 60), ('tcp_keepalives_count', 10), "
-						   "('tcp_user_timeout', 1000 * " CppAsString2(MAX_TCP_SECONDS) ")) l (name, most) USING (name) "
+						   "('tcp_keepalives_idle', " CppAsString2(MAX_TCP_SECONDS) "), "
+						   "('tcp_keepalives_interval', 60), ('tcp_keepalives_count', 10), "
+						   "('tcp_user_timeout', 1000 * " CppAsString2(MAX_TCP_SECONDS) ")) "
+						   "l (name, most) USING (name) "
 						   "WHERE reset_val::int NOT BETWEEN 1 AND most AND source NOT IN ('user', 'database user', 'client')");
 	missing = zkl_check_value(0, 0);
 	if (missing == NULL)
 		zkl_check_report(check, ZKL_CHECK_OK, NULL, "The server notices when a client's machine fails.", NULL);
 	else
 		zkl_check_report(check, ZKL_CHECK_WARNING, NULL,
-						 psprintf("A client whose machine fails can keep its locks for a long time, because these settings are 0 or too high: %s.", missing),
+						 psprintf("A client whose machine fails can keep its locks for a long time, because these settings are 0 or too high: %s.",
+								  missing),
 						 "Set tcp_keepalives_idle = 30s, tcp_keepalives_interval = 10s, tcp_keepalives_count = 3 and tcp_user_timeout = 60s. "
 						 "This can be intended if all clients are on this machine.");
 }
@@ -182,15 +200,22 @@ zkl_check_servers(ZklCheck *check)
 {
 	char	   *servers;
 
-	(void) zkl_check_query(psprintf("SELECT sum(n), string_agg(server, ', ' ORDER BY server), string_agg(server, ', ' ORDER BY server) FILTER (WHERE n > 1) "
-									"FROM (SELECT '\"' || server || '\"' AS server, count(*) AS n FROM %s.zk_cluster_servers() GROUP BY 1) s", check->schema));
+	(void) zkl_check_query(psprintf("SELECT sum(n), string_agg(server, ', ' ORDER BY server), "
+									"string_agg(server, ', ' ORDER BY server) FILTER (WHERE n > 1) "
+									"FROM (SELECT '\"' || server || '\"' AS server, count(*) AS n "
+									"FROM %s.zk_cluster_servers() GROUP BY 1) s",
+									check->schema));
 	servers = zkl_check_value(0, 0);
 	if (zkl_check_value(0, 2) != NULL)
-		zkl_check_report(check, ZKL_CHECK_WARNING, NULL, psprintf("Several sessions have the same zklock.server_name: %s.", zkl_check_value(0, 2)),
+		zkl_check_report(check, ZKL_CHECK_WARNING, NULL,
+						 psprintf("Several sessions have the same zklock.server_name: %s.", zkl_check_value(0, 2)),
 						 "Give each server its own name. After a crash, the old session is listed too, until its timeout.");
 	else if (servers == NULL || strcmp(servers, "1") == 0)
-		zkl_check_report(check, ZKL_CHECK_WARNING, NULL, "No other server shares this coordinator and root, so locks exclude no other server.",
+		zkl_check_report(check, ZKL_CHECK_WARNING, NULL,
+						 "No other server shares this coordinator and root, so locks exclude no other server.",
 						 "Compare zklock.hosts and zklock.root on all servers. With a single server, this is intended.");
 	else
-		zkl_check_report(check, ZKL_CHECK_OK, NULL, psprintf("%s servers share this coordinator and root: %s.", servers, zkl_check_value(0, 1)), NULL);
+		zkl_check_report(check, ZKL_CHECK_OK, NULL,
+						 psprintf("%s servers share this coordinator and root: %s.", servers, zkl_check_value(0, 1)),
+						 NULL);
 }

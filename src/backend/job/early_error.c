@@ -30,7 +30,8 @@ time_for(const ZklAttempt *attempt, const ErrorData *error)
 {
 	/* A missing coordinator has its own alert, and zk_jobs derives the other. */
 	if (error->sqlerrcode == ZKL_ERRCODE_COORDINATOR_UNAVAILABLE ||
-		(attempt->call.uses_stored && attempt->call.plan.verdict == ZKL_VERDICT_OFF_SCHEDULE && attempt->call.progress.unfinished == DT_NOBEGIN))
+		(attempt->call.uses_stored && attempt->call.plan.verdict == ZKL_VERDICT_OFF_SCHEDULE &&
+		 attempt->call.progress.unfinished == DT_NOBEGIN))
 		return 0;
 	if (error->sqlerrcode != ERRCODE_QUERY_CANCELED)
 		return ZKL_STORE_TIMEOUT_MS;
@@ -72,7 +73,8 @@ zkl_early_error_record(const ZklAttempt *attempt, const ErrorData *error)
 }
 
 void
-zkl_early_error_check(const ZklAttempt *attempt, void (*check) (FunctionCallInfo, void *), FunctionCallInfo fcinfo, void *arg)
+zkl_early_error_check(const ZklAttempt *attempt, void (*check) (FunctionCallInfo, void *), FunctionCallInfo fcinfo,
+					  void *arg)
 {
 	MemoryContext context = CurrentMemoryContext;
 

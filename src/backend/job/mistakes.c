@@ -185,10 +185,12 @@ is_literal_without_zone(FunctionCallInfo fcinfo, int argno)
 	{
 		const FuncExpr *cast = (const FuncExpr *) argument;
 
-		return (cast->funcid == F_TIMESTAMPTZ_TIMESTAMP || cast->funcid == F_TIMESTAMPTZ_DATE) && IsA(linitial(cast->args), Const);
+		return (cast->funcid == F_TIMESTAMPTZ_TIMESTAMP || cast->funcid == F_TIMESTAMPTZ_DATE) &&
+			IsA(linitial(cast->args), Const);
 	}
 	location = exprLocation(argument);
-	if (!IsA(argument, Const) || location < 0 || (size_t) location >= strlen(query->sourceText) || query->sourceText[location] != '\'')
+	if (!IsA(argument, Const) || location < 0 || (size_t) location >= strlen(query->sourceText) ||
+		query->sourceText[location] != '\'')
 		return false;
 	literal = query->sourceText + location + 1;
 	return is_wall_clock(pnstrdup(literal, strcspn(literal, "'")));
@@ -200,7 +202,8 @@ zkl_warn_about_session_zone(FunctionCallInfo fcinfo, int argno, const char *time
 	ZklCalendar calendar = {.offset_at = zkl_zone_offset_at, .zone = zkl_zone_find(time_zone)};
 	TimestampTz given = PG_GETARG_TIMESTAMPTZ(argno);
 	int64_t		unused;
-	TimestampTz in_job_zone = zkl_calendar_instant(&calendar, given + zkl_zone_offset_at(given, session_timezone, &unused));
+	TimestampTz in_job_zone = zkl_calendar_instant(&calendar,
+												   given + zkl_zone_offset_at(given, session_timezone, &unused));
 
 	if (in_job_zone != given && is_literal_without_zone(fcinfo, argno))
 		ereport(WARNING,
@@ -239,7 +242,8 @@ reads_clock(const Node *expression)
 		case F_DATE_TRUNC_TEXT_TIMESTAMPTZ:
 			unit = linitial(call->args);
 			return IsA(unit, Const) && !unit->constisnull &&
-				pg_strncasecmp(TextDatumGetCString(unit->constvalue), "sec", 3) == 0 && reads_clock(lsecond(call->args));
+				pg_strncasecmp(TextDatumGetCString(unit->constvalue), "sec", 3) == 0 &&
+				reads_clock(lsecond(call->args));
 		default:
 			return false;
 	}
@@ -280,8 +284,9 @@ void
 zkl_refuse_command_as_zone(const char *time_zone)
 {
 	static const char *const commands[] = {
-		"alter", "analyze", "begin", "call", "checkpoint", "cluster", "copy", "create", "delete", "do", "drop", "insert", "merge",
-		"notify", "refresh", "reindex", "select", "set", "truncate", "update", "vacuum", "with", "--", "/*"
+		"alter", "analyze", "begin", "call", "checkpoint", "cluster", "copy", "create", "delete", "do", "drop",
+		"insert", "merge", "notify", "refresh", "reindex", "select", "set", "truncate", "update", "vacuum",
+		"with", "--", "/*"
 	};
 	const char *word = time_zone + strspn(time_zone, " \t\r\n(");
 
@@ -289,7 +294,8 @@ zkl_refuse_command_as_zone(const char *time_zone)
 	{
 		size_t		length = strlen(commands[i]);
 
-		if (pg_strncasecmp(word, commands[i], length) == 0 && !(isalpha((unsigned char) word[0]) && isalpha((unsigned char) word[length])))
+		if (pg_strncasecmp(word, commands[i], length) == 0 &&
+			!(isalpha((unsigned char) word[0]) && isalpha((unsigned char) word[length])))
 			ereport(ERROR,
 					(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 					 errmsg("invalid time zone \"%s\" for a job", time_zone),

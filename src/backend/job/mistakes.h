@@ -27,7 +27,8 @@ extern void zkl_refuse_cron_expression(FunctionCallInfo fcinfo, int argno);
 extern void zkl_refuse_moving_start(FunctionCallInfo fcinfo, int argno, const ZklCalendar *calendar);
 
 /* Warns if "first_at" is a literal whose offset contradicts the zone. */
-extern void zkl_warn_about_offset(FunctionCallInfo fcinfo, int argno, const ZklCalendar *calendar, const char *time_zone);
+extern void zkl_warn_about_offset(FunctionCallInfo fcinfo, int argno, const ZklCalendar *calendar,
+								  const char *time_zone);
 
 /*
  * For zk_job_schedule, whose first_at is a timestamptz. Warns if it is a literal without a zone, and

@@ -83,7 +83,8 @@ zkl_stored_set(ZklRecord *record, const char *schedule, const char *time_zone)
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("schedule \"%s\" has no tick within 50 years", record->schedule),
 				 calendar.pattern.is_cron ?
-				 errhint("Check that the day of month exists in the month, and that the time exists in the zone.") : 0));
+				 errhint("Check that the day of month exists in the month, and that the time exists in the zone.") :
+				 0));
 }
 
 bool

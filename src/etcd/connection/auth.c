@@ -54,7 +54,8 @@ login_failed(Connection *conn, const Answer *answer, ZklTime now)
 		snprintf(conn->leaving, sizeof(conn->leaving), "could not log in: %.150s", answer->text);
 		return;
 	}
-	snprintf(conn->leaving, sizeof(conn->leaving), "etcd refuses the user in zklock.credentials_file: %.130s", answer->text);
+	snprintf(conn->leaving, sizeof(conn->leaving), "etcd refuses the user in zklock.credentials_file: %.130s",
+			 answer->text);
 	conn->leaving_cause = ZKL_TROUBLE_LOGIN;
 	conn->retry_at = now + RETRY_PERIOD;
 }

@@ -86,7 +86,8 @@ etcd_divergence_differs(const Connection *conn, const Identity *identity)
 	{
 		uint64_t	other = checksum_of(&conn->chooser, &survey->identities[k]);
 
-		if (other != 0 && other != checksum && etcd_standing_of(conn->choice, survey->identities[k].address) != DIVERGED)
+		if (other != 0 && other != checksum &&
+			etcd_standing_of(conn->choice, survey->identities[k].address) != DIVERGED)
 			return true;
 	}
 	return false;
@@ -163,8 +164,10 @@ log_divergence(const Connection *conn, const char *text)
 		const Identity *identity = &survey->identities[k];
 
 		if (checksum_of(&conn->chooser, identity) != 0)
-			snprintf(detail + strlen(detail), sizeof(detail) - strlen(detail), "%s %s had revision %" PRId64 " and checksum %016" PRIx64,
-					 detail[0] != '\0' ? "," : "After the same write,", identity->address, identity->revision, identity->checksum);
+			snprintf(detail + strlen(detail), sizeof(detail) - strlen(detail),
+					 "%s %s had revision %" PRId64 " and checksum %016" PRIx64,
+					 detail[0] != '\0' ? "," : "After the same write,", identity->address, identity->revision,
+					 identity->checksum);
 	}
 	if (detail[0] != '\0')
 		snprintf(detail + strlen(detail), sizeof(detail) - strlen(detail), ".");
@@ -185,7 +188,8 @@ etcd_divergence_report(Connection *conn)
 
 	list_addresses(conn, addresses, sizeof(addresses));
 	if (conn->choice->diverged)
-		snprintf(text, sizeof(text), MEMBERS_DIVERGED ", so no lock is granted%s%s", addresses[0] != '\0' ? ": " : "", addresses);
+		snprintf(text, sizeof(text), MEMBERS_DIVERGED ", so no lock is granted%s%s", addresses[0] != '\0' ? ": " : "",
+				 addresses);
 	else if (addresses[0] != '\0')
 		snprintf(text, sizeof(text), "etcd members that have diverged from the majority are not used: %s", addresses);
 	hash = text[0] != '\0' ? zkl_host_hash(text) : 0;

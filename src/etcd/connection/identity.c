@@ -97,7 +97,8 @@ etcd_identity_start(Connection *conn, Identity *identity)
 }
 
 static void
-send_request(Connection *conn, Identity *identity, IdentityStep step, const char *method, const ProtobufCMessage * request)
+send_request(Connection *conn, Identity *identity, IdentityStep step, const char *method,
+			 const ProtobufCMessage * request)
 {
 	size_t		len = protobuf_c_message_get_packed_size(request);
 	uint8_t    *bytes = etcd_arena_alloc(&conn->arena, len);

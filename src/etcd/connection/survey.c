@@ -175,7 +175,8 @@ find_learner(const Survey *survey)
 	{
 		const Identity *identity = &survey->identities[k];
 
-		if (identity->is_learner && vote_of_member(survey, identity->member, BY_CLUSTER_ID).kind == ZKL_ETCD_VOTE_SILENT)
+		if (identity->is_learner &&
+			vote_of_member(survey, identity->member, BY_CLUSTER_ID).kind == ZKL_ETCD_VOTE_SILENT)
 			return identity->member;
 	}
 	return -1;
@@ -315,7 +316,8 @@ time_limit(const Connection *conn, const Survey *survey, const Identity *identit
 		return INT64_MAX;
 	if (identity->step == IDENTITY_CLUSTER)
 		return survey->clusters_until;
-	return survey->grant_until + (identity->tag != 0 ? 2 : 1) * conn->stall + (identity->tried_login ? conn->timeout / 2 : 0);
+	return survey->grant_until + (identity->tag != 0 ? 2 : 1) * conn->stall +
+		(identity->tried_login ? conn->timeout / 2 : 0);
 }
 
 /* Do what is due, and set the result as soon as the votes allow it. Returns true when all are in. */

@@ -60,7 +60,8 @@ zkl_library_hosts(const char *addresses, const char *chroot)
 
 	repeat_kept = kept.count > 0 && kept.count % 2 == 0;
 	repeat_doubtful = (kept.count + repeat_kept + doubtful.count) % 2 == 0;
-	if (asprintf(&hosts, "%s%s%s%s", addresses, repeat_kept ? kept.last : "", repeat_doubtful ? doubtful.last : "", chroot) < 0)
+	if (asprintf(&hosts, "%s%s%s%s", addresses, repeat_kept ? kept.last : "", repeat_doubtful ? doubtful.last : "",
+				 chroot) < 0)
 		return NULL;
 	return hosts;
 }

@@ -121,12 +121,15 @@ fail_by(ZklConnection *connection, ZklSide side, ZklTlsResult result)
 	if (side == ZKL_SIDE_LIBRARY)
 		return zkl_fail(failure, ZKL_TROUBLE_CONNECTION, "%s does not answer", label);
 	if (result == ZKL_TLS_BROKEN && zkl_tls_fault(tls) != ZKL_TLS_FAULT_CLOSED)
-		return zkl_fail(failure, zkl_tls_fault(tls) == ZKL_TLS_FAULT_CERTIFICATE ? ZKL_TROUBLE_CERTIFICATE : ZKL_TROUBLE_CONNECTION,
+		return zkl_fail(failure,
+						zkl_tls_fault(tls) == ZKL_TLS_FAULT_CERTIFICATE ? ZKL_TROUBLE_CERTIFICATE :
+						ZKL_TROUBLE_CONNECTION,
 						"%s: %s", label, zkl_tls_error(tls));
 
 	/* ZooKeeper refuses a client certificate without an alert. */
 	if (tls != NULL && zkl_tls_flaw(tls)[0] != '\0')
-		return zkl_fail(failure, ZKL_TROUBLE_CONNECTION, "%s closes the connection, probably because %s", label, zkl_tls_flaw(tls));
+		return zkl_fail(failure, ZKL_TROUBLE_CONNECTION, "%s closes the connection, probably because %s", label,
+						zkl_tls_flaw(tls));
 	failure->closed |= failure->text[0] == '\0';
 	return zkl_fail(failure, ZKL_TROUBLE_CONNECTION, "%s closes the connection; its log says why", label);
 }
@@ -183,7 +186,8 @@ receive_all(void *arg, ZklSide from, void *bytes, size_t len)
 	ZklConnection *connection = arg;
 
 	for (size_t done = 0; done < len;)
-		if (!proceed(connection, from, zkl_endpoint_read(&connection->ends[from], (char *) bytes + done, len - done, &done)))
+		if (!proceed(connection, from,
+					 zkl_endpoint_read(&connection->ends[from], (char *) bytes + done, len - done, &done)))
 			return false;
 	return true;
 }
@@ -263,7 +267,8 @@ connect_to_server(ZklConnection *connection)
 	int			error;
 
 	if (rc != 0)
-		return zkl_fail(&connection->failure, ZKL_TROUBLE_CONNECTION, "no connection to %s: %s", server->label, gai_strerror(rc));
+		return zkl_fail(&connection->failure, ZKL_TROUBLE_CONNECTION, "no connection to %s: %s", server->label,
+						gai_strerror(rc));
 	fd = socket(address->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
 	connection->ends[ZKL_SIDE_SERVER].fd = fd;
 
@@ -274,9 +279,11 @@ connect_to_server(ZklConnection *connection)
 	freeaddrinfo(address);
 
 	if (error == ECONNREFUSED)
-		return zkl_fail(&connection->failure, ZKL_TROUBLE_CONNECTION, "connection refused: nothing listens at %s", server->label);
+		return zkl_fail(&connection->failure, ZKL_TROUBLE_CONNECTION, "connection refused: nothing listens at %s",
+						server->label);
 	if (error != 0 && error != EISCONN)
-		return zkl_fail(&connection->failure, ZKL_TROUBLE_CONNECTION, "no connection to %s: %s", server->label, strerror(error));
+		return zkl_fail(&connection->failure, ZKL_TROUBLE_CONNECTION, "no connection to %s: %s", server->label,
+						strerror(error));
 	send_without_delay(fd);
 	return true;
 }
@@ -399,7 +406,8 @@ refill(Stream *stream, ZklEndpoint *from)
 
 	do
 	{
-		stream->last_read = zkl_endpoint_read(from, stream->bytes + stream->len, BUFFER_SIZE - stream->len, &stream->len);
+		stream->last_read = zkl_endpoint_read(from, stream->bytes + stream->len, BUFFER_SIZE - stream->len,
+											  &stream->len);
 
 		/* A short read has emptied a plain socket. OpenSSL may hold more. */
 		if (stream->last_read == ZKL_TLS_OK && from->tls == NULL && stream->len < BUFFER_SIZE)
@@ -417,7 +425,8 @@ advance(ZklConnection *connection, Stream *stream)
 	if (stream->sent == stream->ready)
 		refill(stream, &connection->ends[stream->from]);
 	while (result == ZKL_TLS_OK && stream->sent < stream->ready)
-		result = zkl_endpoint_write(&connection->ends[stream->to], stream->bytes + stream->sent, stream->ready - stream->sent,
+		result = zkl_endpoint_write(&connection->ends[stream->to], stream->bytes + stream->sent,
+									stream->ready - stream->sent,
 									&stream->sent);
 	stream->awaited_side = result == ZKL_TLS_OK ? stream->from : stream->to;
 	if (result == ZKL_TLS_OK)

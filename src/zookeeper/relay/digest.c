@@ -134,12 +134,14 @@ answer_challenge(Digest *digest, ZklToken *token, ZklFailure *failure)
 	char	   *end;
 
 	if (!read_nonce(digest, token->bytes))
-		return zkl_fail(failure, ZKL_TROUBLE_LOGIN, "the server does not offer SASL with DIGEST-MD5; check zklock.sasl");
+		return zkl_fail(failure, ZKL_TROUBLE_LOGIN,
+						"the server does not offer SASL with DIGEST-MD5; check zklock.sasl");
 	if (RAND_bytes(random, sizeof(random)) != 1)
 		return zkl_fail(failure, ZKL_TROUBLE_LOGIN, "OpenSSL could not generate a nonce");
 	write_hex(random, digest->own_nonce);
 	if (!compute_proof(digest, "AUTHENTICATE", proof) || !compute_proof(digest, "", digest->server_proof))
-		return zkl_fail(failure, ZKL_TROUBLE_LOGIN, "DIGEST-MD5 needs MD5, which OpenSSL does not provide in FIPS mode");
+		return zkl_fail(failure, ZKL_TROUBLE_LOGIN,
+						"DIGEST-MD5 needs MD5, which OpenSSL does not provide in FIPS mode");
 
 	end = stpcpy(token->bytes, "charset=utf-8,username=\"");
 	for (const char *p = digest->credentials; *p != ':'; p++)
@@ -148,7 +150,9 @@ answer_challenge(Digest *digest, ZklToken *token, ZklFailure *failure)
 			*end++ = '\\';
 		*end++ = *p;
 	}
-	end += sprintf(end, "\",realm=\"" REALM "\",nonce=\"%s\",nc=00000001,cnonce=\"%s\",digest-uri=\"" URI "\",response=%s,qop=auth",
+	end += sprintf(end,
+				   "\",realm=\"" REALM "\",nonce=\"%s\",nc=00000001,cnonce=\"%s\","
+				   "digest-uri=\"" URI "\",response=%s,qop=auth",
 				   digest->nonce, digest->own_nonce, proof);
 	token->len = end - token->bytes;
 	return true;
@@ -162,7 +166,8 @@ digest_step(void *state, int round, ZklToken *token, ZklFailure *failure)
 	if (round == 0)
 		return answer_challenge(digest, token, failure) ? ZKL_SASL_CONTINUE : ZKL_SASL_FAILED;
 	if (token->len == 0)
-		zkl_fail(failure, ZKL_TROUBLE_LOGIN, "the server refused the SASL user name or password in zklock.credentials_file");
+		zkl_fail(failure, ZKL_TROUBLE_LOGIN,
+				 "the server refused the SASL user name or password in zklock.credentials_file");
 	else if (strncmp(token->bytes, "rspauth=", 8) != 0 || strcmp(token->bytes + 8, digest->server_proof) != 0)
 		zkl_fail(failure, ZKL_TROUBLE_LOGIN, "the server did not prove that it knows the SASL password");
 	else

@@ -142,7 +142,8 @@ acquire(Kerberos *kerberos, const char *keytab)
 	Status		status;
 
 	/* Asking for the lifetime makes the library log in now. */
-	status.major = gss_acquire_cred_from(&status.minor, GSS_C_NO_NAME, GSS_C_INDEFINITE, gss_mech_set_krb5, GSS_C_INITIATE,
+	status.major = gss_acquire_cred_from(&status.minor, GSS_C_NO_NAME, GSS_C_INDEFINITE, gss_mech_set_krb5,
+										 GSS_C_INITIATE,
 										 &store, &kerberos->credentials, NULL, &seconds_left);
 	return status;
 }
@@ -240,7 +241,10 @@ log_in(Kerberos *kerberos, krb5_context context, const char *path, ZklFailure *f
 	return false;
 }
 
-/* Build the server's principal without a name lookup. Its realm is that of [domain_realm], unless the setting has one. */
+/*
+ * Build the server's principal without a name lookup. Its realm is that of [domain_realm], unless the setting
+ * has one.
+ */
 static krb5_error_code
 literal_principal(krb5_context context, const char *service, const char *host, krb5_principal *principal)
 {
@@ -276,7 +280,8 @@ literal_principal(krb5_context context, const char *service, const char *host, k
 
 /* Build the server's principal in one of the ways. The caller frees it, also after a failure. */
 static krb5_error_code
-build_principal(krb5_context context, ZklTicketSource *source, const ZklTicket *ticket, Way way, krb5_principal *principal)
+build_principal(krb5_context context, ZklTicketSource *source, const ZklTicket *ticket, Way way,
+				krb5_principal *principal)
 {
 	krb5_error_code code;
 
@@ -385,7 +390,8 @@ verify_server(Kerberos *kerberos, ZklToken *token, ZklFailure *failure)
 	if (GSS_ROUTINE_ERROR(status.major) == GSS_S_DEFECTIVE_TOKEN)
 		return zkl_fail(failure, ZKL_TROUBLE_LOGIN, "the server does not offer SASL with Kerberos; check zklock.sasl");
 	return succeeded(status, "verify the server", failure) &&
-		(status.major == GSS_S_COMPLETE || zkl_fail(failure, ZKL_TROUBLE_LOGIN, "Kerberos could not verify the server"));
+		(status.major == GSS_S_COMPLETE ||
+		 zkl_fail(failure, ZKL_TROUBLE_LOGIN, "Kerberos could not verify the server"));
 }
 
 static bool
@@ -400,7 +406,8 @@ choose_no_layer(Kerberos *kerberos, ZklToken *token, ZklFailure *failure)
 	if (!take_token(token, &output, failure) || !succeeded(status, "read the server's security layers", failure))
 		return false;
 	if (token->len != sizeof(choice) || (token->bytes[0] & NO_SECURITY_LAYER) == 0)
-		return zkl_fail(failure, ZKL_TROUBLE_LOGIN, "the server requires a SASL security layer, which zklock does not support");
+		return zkl_fail(failure, ZKL_TROUBLE_LOGIN,
+						"the server requires a SASL security layer, which zklock does not support");
 
 	input.length = sizeof(choice);
 	input.value = choice;
@@ -434,7 +441,8 @@ use_ticket(Kerberos *kerberos, ZklToken *token, ZklFailure *failure)
 	ZklTicket  *ticket = &kerberos->ticket;
 	gss_buffer_desc name = {strlen(ticket->principal), ticket->principal};
 	gss_buffer_desc output = GSS_C_EMPTY_BUFFER;
-	bool		begun = (ticket->cache[0] == '\0' || succeeded(acquire(kerberos, EMPTY_KEYTAB), "read its tickets", failure)) &&
+	bool		begun = (ticket->cache[0] == '\0' ||
+						 succeeded(acquire(kerberos, EMPTY_KEYTAB), "read its tickets", failure)) &&
 		begin_context(kerberos, &name, GSS_KRB5_NT_PRINCIPAL_NAME, &output, failure);
 
 	return take_token(token, &output, failure) && begun;
@@ -451,10 +459,12 @@ kerberos_start(const char *keytab, const char *host, ZklToken *token, ZklFailure
 		zkl_fail(failure, ZKL_TROUBLE_CONNECTION, "out of memory");
 		return NULL;
 	}
-	if (zkl_tickets_get(host, &kerberos->ticket) ? use_ticket(kerberos, token, failure) : zkl_tickets_explain(host, failure))
+	if (zkl_tickets_get(host, &kerberos->ticket) ? use_ticket(kerberos, token, failure) :
+		zkl_tickets_explain(host, failure))
 		return kerberos;
 	kerberos_end(kerberos);
 	return NULL;
 }
 
-const ZklMechanism zkl_gssapi = {.obtain = kerberos_obtain, .start = kerberos_start, .step = kerberos_step, .end = kerberos_end};
+const ZklMechanism zkl_gssapi = {.obtain = kerberos_obtain, .start = kerberos_start, .step = kerberos_step,
+.end = kerberos_end};

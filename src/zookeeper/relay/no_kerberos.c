@@ -10,5 +10,6 @@
 #include "zookeeper/relay/mechanism.h"
 
 const ZklMechanism zkl_gssapi = {
-	.missing = "zklock.sasl = gssapi needs MIT Kerberos, and zklock was built without it: install libkrb5-dev, build zklock again and restart the server"
+	.missing =
+	"zklock.sasl = gssapi needs MIT Kerberos, and zklock was built without it: install libkrb5-dev, build zklock again and restart the server"
 };

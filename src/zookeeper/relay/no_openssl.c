@@ -15,7 +15,8 @@
 #include "tls/tls.h"
 #include "zookeeper/relay/mechanism.h"
 
-#define MISSING	" needs OpenSSL, and zklock was built without it: install libssl-dev, build zklock again and restart the server"
+#define MISSING \
+	" needs OpenSSL, and zklock was built without it: install libssl-dev, build zklock again and restart the server"
 
 const ZklMechanism zkl_digest_md5 = {.missing = "zklock.sasl = 'digest-md5'" MISSING};
 

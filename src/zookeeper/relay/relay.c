@@ -301,7 +301,8 @@ zkl_relay_start(const ZklRelayTarget *target, bool (*is_own) (int fd))
 
 	/* Not all PostgreSQL servers begin with the same node. */
 	relay->current = (int) (zkl_now() % relay->ncandidates);
-	error = !open_port(relay) ? errno : !order_tickets(relay, target) || !zkl_thread_start(relay_main, relay, NULL) ? EAGAIN : 0;
+	error = !open_port(relay) ? errno :
+		!order_tickets(relay, target) || !zkl_thread_start(relay_main, relay, NULL) ? EAGAIN : 0;
 	if (error == 0)
 		return relay;
 	free_relay(relay);

@@ -94,7 +94,8 @@ next_host(uint64_t keytab_hash)
 	{
 		bool		due = host->pending || host->keytab_hash != keytab_hash || zkl_now() >= host->due_at;
 
-		if (due && (best == NULL || (host->pending != best->pending ? host->pending : host->attempted_at < best->attempted_at)))
+		if (due && (best == NULL ||
+					(host->pending != best->pending ? host->pending : host->attempted_at < best->attempted_at)))
 			best = host;
 	}
 	return best;
@@ -114,7 +115,8 @@ attempt(Host *host, uint64_t keytab_hash)
 	pthread_mutex_lock(&mutex);
 
 	if (obtained && ticket.expires_at - time(NULL) < LIFETIME_MIN)
-		obtained = zkl_fail(&failure, ZKL_TROUBLE_LOGIN, "the Kerberos ticket for %.100s has expired, or is about to", ticket.principal);
+		obtained = zkl_fail(&failure, ZKL_TROUBLE_LOGIN, "the Kerberos ticket for %.100s has expired, or is about to",
+							ticket.principal);
 	if (obtained)
 	{
 		host->ticket = ticket;
