@@ -14,7 +14,7 @@
 #
 # Sourced after lib.sh.
 
-# zkl_kept_builds SANITIZER: print the directory of the archives. Each configuration has its own, so that
+# zkl_kept_builds VARIANT: print the directory of the archives. Each configuration has its own, so that
 # alternating between two does not discard a build.
 zkl_kept_builds() {
 	printf '%s\n' "$ZKL_ROOT/test/build/kept/$(cksum <<<"$PGCONFIG ${CC:-} ${COPT-default} $1" | cut -d ' ' -f 1)"

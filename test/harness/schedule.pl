@@ -2,7 +2,7 @@
 #
 # schedule.pl - print the runs of TAP files in the order in which they start.
 #
-#	schedule.pl gate|quick|full|any 'COORDINATOR...' [FILE|FOLDER...]
+#	schedule.pl quick|rest|gate|full|any 'COORDINATOR...' [FILE|FOLDER...]
 #	schedule.pl record DURATIONS
 #
 # Each line is COORDINATOR:FILE. A folder stands for its files that belong to the tier, and the default
@@ -17,7 +17,7 @@ use strict;
 use warnings;
 
 use File::Basename qw(basename);
-use List::Util qw(any uniq);
+use List::Util qw(any first uniq);
 
 use lib 'test/perl';
 use ZkProcess qw(read_file);
@@ -93,6 +93,57 @@ sub durations_in
 	return text_of($file) =~ /^(\w+:\S+) (\d+)$/mg;
 }
 
+# Return the runs of a file.
+sub runs_of
+{
+	my ($file) = @_;
+	return map { "$_:$file" } coordinators_of($file);
+}
+
+# Return the runs of the gate that the quick tier makes whole. It has each file on one coordinator, and
+# prefers etcd, which starts faster. A planted bug can name the coordinator.
+sub quick_runs
+{
+	my @wanted = map { [$_] } section('quick');
+	my %is_slow = map { ($_ => 1) } section('slow');
+	my %in_gate = map { ($_ => 1) } map { runs_of($_) } section('gate');
+	foreach my $text (map { text_of($_) } glob 'test/mutants/*/*.patch')
+	{
+		my ($file) = $text =~ m{^Test: (test/t/\S+)$}m or next;
+		push @wanted, [ $file, $text =~ /^Coordinator: (\w+)$/m ] unless $is_slow{$file};
+	}
+	my @runs;
+	foreach my $wanted (@wanted)
+	{
+		my ($file, $named) = @$wanted;
+		push @runs, first { $in_gate{$_} } map { "$_:$file" } $named // qw(etcd zookeeper);
+	}
+	return uniq grep { defined } @runs;
+}
+
+# Return the runs of the tier.
+sub runs_of_tier
+{
+	return map { runs_of($_) } @all if $tier eq 'any';
+	return map { runs_of($_) } grep { text_of($_) !~ /^# Tier: long\.$/m } @all if $tier eq 'full';
+	my @gate = map { runs_of($_) } section('gate');
+	return @gate if $tier eq 'gate';
+
+	my @sampled = section('sampled');
+	my %is_whole = map { ($_ => 1) } quick_runs();
+	foreach my $file (@sampled)
+	{
+		delete @is_whole{ map { "$_:$file" } @coordinators };
+	}
+	return grep { !$is_whole{$_} } @gate if $tier eq 'rest';
+	my @runs = grep { $is_whole{$_} } @gate;
+	foreach my $file (@sampled)
+	{
+		push @runs, map { "$_:$file" } @coordinators;
+	}
+	return @runs;
+}
+
 my %seconds = durations_in(DURATIONS);
 if ($tier eq 'record')
 {
@@ -105,14 +156,5 @@ if ($tier eq 'record')
 	exit;
 }
 
-my @tier =
-	$tier eq 'quick' ? section('safety')
-  : $tier eq 'gate' ? (section('safety'), section('gate'))
-  : $tier eq 'full' ? grep { text_of($_) !~ /^# Tier: long\.$/m } @all
-  : @all;
-my @runs;
-foreach my $file (uniq @named, grep { in_folders($_) } @tier)
-{
-	push @runs, map { "$_:$file" } coordinators_of($file);
-}
+my @runs = uniq map({ runs_of($_) } @named), grep { in_folders(s/^\w+://r) } runs_of_tier();
 print "$_\n" foreach sort { ($seconds{$b} // UNKNOWN) <=> ($seconds{$a} // UNKNOWN) } @runs;
