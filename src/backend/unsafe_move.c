@@ -238,11 +238,12 @@ note_insertion(const PlannedStmt *stmt, const ModifyTable *modify)
 		List	   *entries = NIL;
 
 		/* The input has the columns of the table, in its order. */
-		for (AttrNumber number = 1; number <= list_length(input->targetlist); number++)
+		foreach(cell, input->targetlist)
 		{
-			Var		   *column = makeVar(OUTER_VAR, number, InvalidOid, -1, InvalidOid, 0);
+			TargetEntry *entry = lfirst(cell);
+			Var		   *column = makeVarFromTargetEntry(OUTER_VAR, entry);
 
-			entries = lappend(entries, makeTargetEntry((Expr *) column, number, NULL, false));
+			entries = lappend(entries, makeTargetEntry((Expr *) column, entry->resno, NULL, false));
 		}
 		note_copies(stmt, &modify->plan, entries, to);
 	}
