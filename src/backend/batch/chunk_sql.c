@@ -145,10 +145,11 @@ static char *
 compare_key(const char *template, const ZklColumn *column, const char *alias, const ZklTable *source)
 {
 	int			position = zkl_find_column(source, column->name);
+	char	   *value = psprintf("\"zk %d\"::%s::%s%s", position, column->type, column->operand_type, column->collate);
 
 	return zkl_fill(template,
 					"column", key_column(column, alias),
-					"value", psprintf("\"zk %d\"::%s::%s%s", position, column->type, column->operand_type, column->collate),
+					"value", value,
 					"equals", column->equals,
 					"at_least", column->at_least,
 					"at_most", column->at_most,

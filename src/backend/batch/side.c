@@ -249,6 +249,7 @@ zkl_side_select(const ZklSide *side, ZklSettings settings)
 {
 	const char *list = OWN_ENVIRONMENT ", " OWN_STYLES;
 	const char *timeout = LOCK_TIMEOUT;
+	char	   *sql;
 
 	side->link->task = ZKL_TASK_ROWS;
 	if (settings == ZKL_SETTINGS_NEUTRAL)
@@ -260,7 +261,8 @@ zkl_side_select(const ZklSide *side, ZklSettings settings)
 		timeout = psprintf("%dms", deletion_timeout(side));
 		side->link->task = ZKL_TASK_DELETION;
 	}
-	(void) zkl_link_add(side->link, 1, psprintf(SELECT_SETTINGS("%s, " SET_LOCAL("lock_timeout", "'%s'")), list, timeout));
+	sql = psprintf(SELECT_SETTINGS("%s, " SET_LOCAL("lock_timeout", "'%s'")), list, timeout);
+	(void) zkl_link_add(side->link, 1, sql);
 }
 
 /*

@@ -204,7 +204,8 @@ refuses("55000: $source has a trigger for DELETE, and the move cannot tell", $de
 run('live', 'ALTER ROLE batch IN DATABASE live SET default_transaction_read_only = on');
 refuses("25006: $source is in a read-only database", $filled, $plain);
 run('live', 'ALTER ROLE batch IN DATABASE live RESET ALL');
-refuses("23503: $source: update or delete on table", "$filled; " . sprintf($line, 'NO ACTION DEFERRABLE INITIALLY DEFERRED'), $plain, late => 1);
+refuses("23503: $source: update or delete on table", "$filled; " . sprintf($line, 'NO ACTION DEFERRABLE INITIALLY DEFERRED'), $plain,
+	where => 'id = 5', late => 1);
 
 # A subscription, which needs no worker to be listed
 tables(live => "$filled; CREATE PUBLICATION feed FOR TABLE item", archive => $plain);
@@ -296,7 +297,8 @@ like(batch('purge', @{ $_->[1] }), qr/ERROR:  \Q$_->[0]/, "@{ $_->[1] }") foreac
   [ "42703: $source: column \"at\" does not exist", [ where => 'at < now()' ] ],
   [ '42602: invalid name syntax', [ table => 'item WHERE true' ] ],
   [ '42P01: source table', [ table => '1259' ] ],
-  [ '42704: server "dbname=live" does not exist', [ from => 'dbname=live' ] ],
+  [ '42704: a batch needs the name of a foreign server, not a connection string', [ from => 'dbname=live' ] ],
+  [ qq{42704: server "postgres" does not exist\nHINT:  Specify the name of a foreign server}, [ from => 'postgres' ] ],
   [ '22023: chunk_rows', [ more => 'chunk_rows => 0' ] ],
   [ '22004: chunk_rows', [ more => 'chunk_rows => NULL' ] ],
   [ '22004: dry_run', [ more => 'dry_run => NULL' ] ],
