@@ -368,16 +368,16 @@ zkl_has_subquery(const char *condition)
 }
 
 /*
- * Returns the condition for the rows of a chunk. With outdated statistics, the planner could find them
- * through an index on the condition's columns, which reads all remaining rows each time. IS TRUE prevents
- * that. A condition with a subquery does without it, because it would also prevent a join with the subquery.
+ * Returns the condition for the rows of a chunk. If the planner expected few matches, it could search for them
+ * instead of looking up the keys, and would read all remaining rows each time. CASE hides the condition from it.
+ * A condition with a subquery does without that, because it would also prevent a join with the subquery.
  */
 static char *
 condition_for_chunk(const char *condition)
 {
 	if (zkl_has_subquery(condition))
 		return psprintf("(%s\n)", condition);
-	return psprintf("(%s\n) IS TRUE", condition);
+	return psprintf("CASE WHEN (%s\n) THEN true ELSE false END", condition);
 }
 
 ZklSourceSql
