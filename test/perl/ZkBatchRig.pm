@@ -18,7 +18,7 @@ use ZkTarget qw(start_plain_server create_database install_target);
 use ZkTest;
 
 our @EXPORT_OK = qw(start_rig stop_rig add_database session_in caller_session run literal call_of batch tables ids both digest await
-  moves refuses hold_at await_hold remote_transactions set_standby);
+  moves refuses trigger hold_at await_hold remote_transactions set_standby);
 
 my ($home, $far, $caller, %admin);
 
@@ -72,13 +72,13 @@ END
 	return;
 }
 
-# start_rig($conf): returns the job's server and the other one. Both get the settings.
+# start_rig($conf, $far_conf): returns the job's server and the other one. Both get $conf.
 sub start_rig
 {
-	my ($conf) = @_;
+	my ($conf, $far_conf) = @_;
 	$conf = "listen_addresses = '127.0.0.1'\nlog_statement = none\nautovacuum = off\n" . ($conf // '');
 	$home = zk_server('a', coordinator(tick => 2000)->start, conf => "zklock.session_timeout = 40s\n$conf");
-	$far = start_plain_server('far', "password_encryption = 'scram-sha-256'\n$conf");
+	$far = start_plain_server('far', "password_encryption = 'scram-sha-256'\n$conf\n" . ($far_conf // ''));
 	foreach my $node ($home, $far)
 	{
 		unlink $node->data_dir . '/pg_hba.conf';
@@ -183,6 +183,14 @@ sub refuses
 	my @answers = map { batch($options{procedure} // 'move', %options, more => join ', ', $options{more} // (), "dry_run => $_") }
 	  'false', $options{late} ? () : 'true';
 	return is_deeply([ (map { /ERROR:  \Q$error\E.*\nHINT:/s ? 'refused' : $_ } @answers), $state->() ], [ ('refused') x @answers, $before ], $error);
+}
+
+# trigger($when, $body, $attributes): the statements that create a row trigger on the table item.
+sub trigger
+{
+	my ($when, $body, $attributes) = @_;
+	return "CREATE FUNCTION act() RETURNS trigger LANGUAGE plpgsql @{[ $attributes // '' ]} AS \$\$ BEGIN $body; END \$\$;
+		CREATE TRIGGER act $when ON item FOR EACH ROW EXECUTE FUNCTION act()";
 }
 
 # set_standby($node, $name): makes the commits of that server wait for this standby, or with an empty name for none.

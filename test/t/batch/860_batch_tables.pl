@@ -7,7 +7,7 @@ use strict;
 use warnings;
 
 use Test::More;
-use ZkBatchRig qw(start_rig stop_rig add_database session_in caller_session run call_of batch tables ids digest moves refuses);
+use ZkBatchRig qw(start_rig stop_rig add_database session_in caller_session run call_of batch tables ids digest moves refuses trigger);
 use ZkTarget qw(install_target run_file);
 use ZkTest;
 
@@ -24,13 +24,6 @@ CREATE TABLE later (at timestamp NOT NULL, id int NOT NULL);
 ALTER TABLE item ATTACH PARTITION later DEFAULT
 END
 my $dated = series(40, q{n / 2, '2019-12-31'::timestamp + n % 2 * interval '2 days'});
-
-sub trigger
-{
-	my ($when, $body) = @_;
-	return "CREATE FUNCTION act() RETURNS trigger LANGUAGE plpgsql AS \$\$ BEGIN $body; END \$\$;
-		CREATE TRIGGER act $when ON item FOR EACH ROW EXECUTE FUNCTION act()";
-}
 
 # Tables that move
 foreach my $way ([qw(live archive)], [qw(archive live)], [qw(here archive)], [qw(live here)])

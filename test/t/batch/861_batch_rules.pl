@@ -6,7 +6,7 @@ use strict;
 use warnings;
 
 use Test::More;
-use ZkBatchRig qw(start_rig stop_rig session_in run batch tables ids both digest await hold_at await_hold set_standby);
+use ZkBatchRig qw(start_rig stop_rig session_in run batch tables ids both digest await hold_at await_hold trigger set_standby);
 use ZkTest;
 
 my ($home, $far) = start_rig("wal_writer_delay = 10s\nwal_level = replica\nmax_wal_senders = 1");
@@ -62,15 +62,10 @@ during_first_chunk('move', sub {
 	like($application->query('SELECT FROM item WHERE id = 1 FOR KEY SHARE NOWAIT'), qr/55P03/, 'the application cannot change a row that is being copied');
 });
 
-# The batch makes all constraints immediate, so a trigger defers this one again.
-tables(live => $filled, archive => <<"END");
-$plain;
-CREATE FUNCTION defer() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN SET CONSTRAINTS ALL DEFERRED; RETURN NULL; END';
-CREATE TRIGGER defer BEFORE INSERT ON item EXECUTE FUNCTION defer();
-CREATE TABLE known (v text PRIMARY KEY);
-ALTER TABLE item ADD FOREIGN KEY (v) REFERENCES known DEFERRABLE
-END
-like(batch('move'), qr/ERROR:  23503: destination table/, "the destination's commit fails");
+# The commit runs the query of a cursor WITH HOLD.
+tables(live => $filled, archive => "$plain; " . trigger('AFTER INSERT',
+	q{EXECUTE format('DECLARE c%s CURSOR WITH HOLD FOR SELECT 1 / (random() * 0)::int', NEW.id); RETURN NULL}));
+like(batch('move'), qr/ERROR:  22012: destination table(?!.*left)/, "the destination's commit fails");
 is(both(), '1 2 3 4 5 6 / ', 'and the source has not committed');
 
 tables(live => "$filled; CREATE TABLE line (item int REFERENCES item ON DELETE CASCADE)", archive => $plain);

@@ -1,0 +1,177 @@
+# A row whose data causes an error holds back only itself, and each error of a batch leads to its remedy.
+#
+# Either coordinator will do.
+
+use strict;
+use warnings;
+
+use Test::More;
+use ZkBatchRig qw(start_rig stop_rig add_database run batch tables ids both refuses trigger);
+use ZkTest;
+
+my ($home, $far) = start_rig();
+my $plain = 'CREATE TABLE item (id int PRIMARY KEY, v text)';
+sub series { my ($count) = @_; return "INSERT INTO item SELECT n, n FROM generate_series(1, $count) n"; }
+sub count_in { my ($place) = @_; return run($place, 'SELECT count(*) FROM item'); }
+sub errors_since { my ($offset) = @_; return scalar(() = log_since($far, $offset) =~ /ERROR:/g); }
+my $filled = "$plain; " . series(30);
+my $notes = 'CREATE TABLE note (item int REFERENCES item %s); INSERT INTO note VALUES (7), (8), (25)';
+my $ten = 'chunk_rows => 10';
+
+foreach my $from (qw(live here))
+{
+	foreach my $case ([ purge => '' ], [ purge => 'INITIALLY DEFERRED' ], [ move => '' ])
+	{
+		my ($procedure, $deferred) = @$case;
+		tables($from => "$filled; " . sprintf($notes, $deferred), archive => $plain);
+		like(batch($procedure, from => $from, more => $ten),
+			qr/ERROR:  23503: source table .* \(left 3 rows, the first with "id" = 7\)\nDETAIL:.*\nHINT:  Move or purge/,
+			"a $procedure in $from reports referenced rows $deferred");
+		is(ids($from) . ' / ' . count_in('archive'), '7 8 25 / ' . ($procedure eq 'move' ? 27 : 0), 'and leaves only those');
+	}
+}
+foreach my $way ([qw(live archive)], [qw(live here)], [qw(here here)], [qw(live live)])
+{
+	my ($from, $to) = @$way;
+	foreach my $procedure (qw(move copy))
+	{
+		my $history = 'CREATE TABLE history (id int PRIMARY KEY CHECK (id <> 22), v int)';
+		my $source = "$filled; UPDATE item SET v = 'text' WHERE id = 14";
+		tables($from eq $to ? ($from => "$source; $history") : ($from => $source, $to => $history));
+		like(batch($procedure, from => $from, to => $to, more => "'history', $ten"),
+			qr/ERROR:  22P02: destination table .* \(left 2 rows, the first with "id" = 14\)/,
+			"a $procedure from $from to $to reports the first row that the destination refuses");
+		is(run($to, 'SELECT count(*) FROM history') . ' / ' . count_in($from), '28 / ' . ($procedure eq 'move' ? 2 : 30), 'and takes all others');
+	}
+}
+tables(here => "$filled; " . sprintf($notes, ''));
+my $session = ZkBatchRig::caller_session();
+run($session, q{SELECT zk_lock_acquire('strict'); SET exit_on_error = on});
+like($session->query(q{CALL zk_batch_purge('item', 'true', NULL, resource => 'strict')}), qr/FATAL:  23503: .*left 3 rows/, 'exit_on_error applies at the end');
+
+# 1.7 has raised the error of the whole chunk. Its check constraint comes before its foreign key.
+tables(live => $filled, archive => 'CREATE TABLE known AS SELECT generate_series(2, 30) AS id; ALTER TABLE known ADD PRIMARY KEY (id);
+	CREATE TABLE item (id int PRIMARY KEY REFERENCES known CHECK (id <> 9), v text)');
+like(batch('move'), qr/ERROR:  23514: .*left 2 rows/, 'the code is that of the whole chunk');
+
+add_database('latin1', with => q{ENCODING 'LATIN1' LOCALE 'C'});
+tables(live => "$filled; UPDATE item SET v = chr(8364) WHERE id = 12", latin1 => $plain);
+like(batch('move', to => 'latin1', more => $ten), qr/ERROR:  22P05: .*left 1 row, the first with "id" = 12/, 'a character that the destination lacks');
+is(ids('live'), 12, 'holds back its row');
+
+tables(archive => "$plain; ALTER TABLE item ADD CHECK (id <> 2)",
+	live => "$plain; INSERT INTO item SELECT n, repeat('x', 700000) FROM generate_series(1, 8) n");
+batch('move');
+is(both(), '2 / 1 3 4 5 6 7 8', 'a bad row in a chunk that is cut by its size');
+
+# Rows that fail only together
+tables(live => "$filled; UPDATE item SET v = '11' WHERE id = 19", archive => "$plain; CREATE UNIQUE INDEX ON item (v)");
+like(batch('move', more => $ten), qr/ERROR:  23505: .*left 10 rows, the first with "id" = 11/, 'a chunk whose halves pass');
+is(ids('live'), join(' ', 11 .. 20), 'stays whole');
+tables(live => $filled, archive => "$plain; ALTER TABLE item ADD CHECK (id <> 5); "
+	  . trigger('AFTER INSERT', q{UPDATE item SET v = 'changed' WHERE id = 1 AND NEW.id = 9; RETURN NULL}));
+like(batch('move', more => $ten), qr/WARNING:  23000: .* another value .*ERROR:  23514: .*left 10 rows/s, 'a trigger that changes a row of another part');
+is(ids('live'), join(' ', 1 .. 10), 'loses no row, because no part commits');
+
+# Each row refers to the one before it, except at the multiples of 10. The bad row 17 therefore holds back 10 to 16.
+foreach my $case ([ purge => 'NO ACTION' ], [ move => 'NO ACTION' ], [ move => 'CASCADE' ])
+{
+	my ($procedure, $action) = @$case;
+	tables(archive => 'CREATE TABLE item (id int PRIMARY KEY, parent int)', live => <<"END");
+CREATE TABLE item (id int PRIMARY KEY, parent int REFERENCES item ON DELETE $action);
+INSERT INTO item SELECT n, CASE WHEN n % 10 <> 0 THEN n - 1 END FROM generate_series(0, 29) n;
+CREATE TABLE note (item int REFERENCES item);
+INSERT INTO note VALUES (17)
+END
+	like(batch($procedure, more => 'chunk_rows => 8'), qr/ERROR:  23503: .*left 8 rows, the first with "id" = 17/,
+		"a $procedure of a table that refers to itself with $action");
+	is(ids('live'), join(' ', 10 .. 17), 'leaves the row and its ancestors');
+}
+
+# Errors that end the call at once
+my $offset;
+foreach my $code (qw(42501 P0001 57014 ZK002))
+{
+	tables(live => $filled, archive => "$plain; " . trigger('BEFORE INSERT', "IF NEW.id = 15 THEN RAISE SQLSTATE '$code'; END IF; RETURN NEW"));
+	$offset = -s $far->logfile;
+	like(batch('move', more => $ten), qr/ERROR:  $code: destination table "item" on server "archive"/, "the error $code names its server");
+	is(count_in('live') . ' ' . errors_since($offset), '20 1', 'and ends the call');
+}
+tables(live => $filled, archive => $plain);
+run('archive', q{CREATE FUNCTION app.fail() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE check_violation; END';
+	CREATE TRIGGER fail BEFORE INSERT OR UPDATE ON "Zk".zk_fence_writer EXECUTE FUNCTION app.fail()});
+$offset = -s $far->logfile;
+batch('move', more => $ten);
+is(errors_since($offset), 1, 'so does any error of the fence');
+
+# The cost is limited.
+foreach my $procedure (qw(purge move))
+{
+	tables(live => "$plain; " . series(3000) . '; CREATE TABLE note (item int PRIMARY KEY REFERENCES item); INSERT INTO note SELECT id FROM item',
+		archive => $plain);
+	$offset = -s $far->logfile;
+	like(batch($procedure, more => 'chunk_rows => 100'), qr/left 3000 rows, the first with "id" = 1; after 100 such rows, each failing chunk was left whole/,
+		"a $procedure in which every row fails");
+	is(errors_since($offset), 199 + 29, 'has one error for each further chunk');
+}
+
+# The dry run finds missing privileges.
+my $state = q{CREATE SCHEMA IF NOT EXISTS types; DROP TYPE IF EXISTS types.state; CREATE TYPE types.state AS ENUM ('1')};
+my $typed = "$state; CREATE TABLE item (id int PRIMARY KEY, v types.state)";
+foreach my $case (
+	[ "a type's schema", "$plain; " . series(1), "$typed; REVOKE USAGE ON SCHEMA types FROM batch" ],
+	[ 'a column to insert', $filled, "$plain; REVOKE INSERT ON item FROM batch; GRANT INSERT (id) ON item TO batch" ],
+	[ 'a column to read', "$filled; REVOKE SELECT ON item FROM batch; GRANT SELECT (id) ON item TO batch", $plain ],
+	[ "a default's sequence", $filled, "$plain; ALTER TABLE item ADD n serial" ])
+{
+	my ($what, $source, $destination) = @$case;
+	tables(live => $source, archive => $destination);
+	is(join(' ', map { batch('move', more => "dry_run => $_") =~ /ERROR:  (\w+)/ } qw(true false)), '42501 42501', "the dry run needs $what");
+}
+tables(live => "$filled; REVOKE SELECT ON item FROM batch; GRANT SELECT (id, v) ON item TO batch", archive => $plain);
+is(join(' ', map { batch('move', more => "dry_run => $_") =~ /(\d+) rows of/ } qw(true false)), '30 30', 'privileges on all columns are enough');
+
+# Foreign keys that form a cycle
+foreach my $case ([ 23503, 'NO ACTION' ], [ 55000, 'CASCADE' ])
+{
+	tables(archive => 'CREATE TABLE item (id int PRIMARY KEY, team int)', live => <<"END");
+CREATE TABLE item (id int PRIMARY KEY, team int);
+CREATE TABLE team (id int PRIMARY KEY, leader int REFERENCES item ON DELETE $case->[1]);
+INSERT INTO item VALUES (1, 1); INSERT INTO team VALUES (1, 1);
+ALTER TABLE item ADD FOREIGN KEY (team) REFERENCES team
+END
+	like(batch('move'), qr/ERROR:  $case->[0]: .*HINT:  The foreign keys of these tables form a cycle: app.item, app.team\./s, "a cycle with $case->[1]");
+}
+run('live', 'UPDATE team SET leader = NULL; CREATE TABLE team_note (item int REFERENCES item); INSERT INTO team_note VALUES (1)');
+like(batch('purge'), qr/HINT:  Move or purge/, 'a table outside the cycle can go first');
+
+my $slow = trigger('AFTER DELETE', 'PERFORM pg_sleep(600); RETURN NULL');
+run('live', q{ALTER ROLE batch SET statement_timeout = '1 s'});
+tables(live => "$filled; CREATE TABLE note (item int CONSTRAINT slow REFERENCES item); $slow");
+like(batch('purge'), qr/ERROR:  57014: source table .*HINT:  The foreign key slow of app.note has no index/s, 'a timeout names a foreign key without an index');
+run('live', 'ALTER ROLE batch RESET statement_timeout');
+
+# These imitate the catalogs of TimescaleDB and Citus.
+my $hypertable = q{CREATE SCHEMA _timescaledb_catalog;
+	CREATE TABLE _timescaledb_catalog.hypertable AS SELECT 'app'::name AS schema_name, 'item'::name AS table_name};
+refuses('42809: destination table "item" on server "archive" is a TimescaleDB hypertable', $filled, "$plain; $hypertable");
+run('archive', 'DROP SCHEMA _timescaledb_catalog CASCADE');
+refuses('42809: source table "item" on server "live" is a Citus table', <<"END", $plain);
+$filled;
+CREATE TABLE pg_dist_partition AS SELECT 'item'::regclass AS logicalrelid;
+ALTER TABLE pg_dist_partition SET SCHEMA pg_catalog
+END
+
+# Connections
+run('here', q{ALTER USER MAPPING FOR batch SERVER live OPTIONS (ADD sslcert '/nowhere', ADD sslkey '/nowhere')});
+like(batch('copy', from => 'archive', to => 'live', more => 'dry_run => true'), qr/is a Citus table/, 'options that dblink ignores need not matter');
+run('here', q{ALTER USER MAPPING FOR batch SERVER live OPTIONS (SET password 'wrong')});
+like(batch('purge'), qr/ERROR:  08001: .*dblink ignores these options of the user mapping: sslcert, sslkey/, 'a failed connection names them');
+foreach my $string ('host=db password=sesame', 'postgresql://batch:sesame@db/live')
+{
+	my $answer = batch('move', from => 'here', to => $string);
+	ok($answer =~ /ERROR:  42704/ && $answer !~ /sesame/, "the error does not repeat $string") or diag $answer;
+}
+
+stop_rig();
+done_testing();

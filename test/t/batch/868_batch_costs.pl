@@ -1,0 +1,94 @@
+# A chunk reads the same number of rows in a table of any size, and the user's code keeps its planner settings.
+#
+# Either coordinator will do.
+
+use strict;
+use warnings;
+
+use Test::More;
+use ZkBatchRig qw(start_rig stop_rig run batch tables await trigger);
+use ZkTest;
+
+my (undef, $far) = start_rig();
+
+# Returns the number of rows and index entries that were read in the schema app, once the counts have arrived.
+sub reads_in
+{
+	my ($place) = @_;
+	await('the end of the batch', sub { !run($place, q{SELECT count(*) FROM pg_stat_activity WHERE usename = 'batch'}) });
+	$far->pg_version >= 15 ? run($place, 'SELECT pg_stat_force_next_flush()') : run($place, 'SELECT pg_sleep(0.6); SELECT pg_sleep(0.6)');
+	return run($place, <<'END');
+SELECT (SELECT sum(seq_tup_read) FROM pg_stat_user_tables WHERE schemaname = 'app')
+	+ (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes WHERE schemaname = 'app')
+END
+}
+
+# One test for each size. "tables" returns the arguments of tables() for that many further rows. The batch takes
+# 600 rows in 20 chunks. It may read each further row twice, for the list and the first check, but not in each chunk.
+sub reads_little
+{
+	my ($label, $procedure, $place, $tables, %options) = @_;
+	foreach my $size (4000, 12_000)
+	{
+		tables($tables->($size));
+		my $before = reads_in($place);
+		my $answer = batch($procedure, where => 'id <= 600', more => 'chunk_rows => 30', %options);
+		my $reads = reads_in($place) - $before;
+		my $limit = 10 * 600 + ($place eq 'live' ? 2 * $size : 0);
+		ok($answer =~ /d 600 rows/ && $reads <= $limit, "$label: a $procedure beside $size rows reads at most $limit") or diag "$reads: $answer";
+	}
+	return;
+}
+
+my $dated = 'CREATE TABLE item (id int, at date, v text, PRIMARY KEY (id, at))';
+sub by_day
+{
+	my ($size) = @_;
+	return join '; ', "$dated PARTITION BY RANGE (at)", 'CREATE INDEX ON item (at)',
+	  (map { "CREATE TABLE p$_ PARTITION OF item FOR VALUES FROM (date '2020-01-01' + $_) TO (date '2020-01-02' + $_)" } 0 .. 39),
+	  "INSERT INTO item SELECT n, date '2020-01-01' + n % 40 FROM generate_series(1, $size) n; ANALYZE item";
+}
+sub by_hash
+{
+	my ($size) = @_;
+	return join '; ', 'CREATE TABLE item (id int NOT NULL, v varchar PRIMARY KEY) PARTITION BY HASH (v)',
+	  (map { "CREATE TABLE p$_ PARTITION OF item FOR VALUES WITH (MODULUS 40, REMAINDER $_)" } 0 .. 39),
+	  "INSERT INTO item SELECT n, n FROM generate_series(1, $size) n; ANALYZE item";
+}
+reads_little('partitions by day', $_, 'live', sub { return (live => by_day(@_), archive => $dated) }) foreach qw(purge move copy);
+reads_little('partitions by hash', 'purge', 'live', sub { return (live => by_hash(@_)) });
+reads_little('partitions and a subquery', 'purge', 'live',
+	sub { return (live => by_day(@_) . '; CREATE TABLE old (id int PRIMARY KEY); INSERT INTO old SELECT generate_series(1, 600); ANALYZE old') },
+	where => 'id IN (SELECT id FROM old)');
+
+# The statistics say that "tenant" is unique, but the 600 rows share one value of it.
+foreach my $key ('id, tenant', 'tenant, id')
+{
+	my $table = "CREATE TABLE item (id int, tenant int, v text, PRIMARY KEY ($key)); CREATE INDEX ON item (tenant)";
+	my $others = sub { return "$table; INSERT INTO item SELECT 600 + n, n FROM generate_series(1, $_[0]) n; ANALYZE item"; };
+	my $rows = 'INSERT INTO item SELECT n, 0 FROM generate_series(1, 600) n';
+	reads_little("a destination with an index on a part of ($key)", 'move', 'archive', sub { return (live => "$table; $rows", archive => $others->(@_)) });
+	reads_little("such a source", 'purge', 'live', sub { return (live => $others->(@_) . "; $rows") });
+}
+
+my $plain = 'CREATE TABLE item (id int PRIMARY KEY)';
+foreach my $action ('CASCADE', 'SET NULL')
+{
+	reads_little("a child table with few parents and $action", 'move', 'live', sub { return (archive => $plain, live => <<"END") });
+$plain;
+INSERT INTO item SELECT generate_series(1, 603);
+CREATE TABLE line (item int REFERENCES item ON DELETE $action);
+CREATE INDEX ON line (item);
+INSERT INTO line SELECT 601 + n % 3 FROM generate_series(1, $_[0]) n;
+ANALYZE item, line
+END
+}
+
+my $changed = q{(SELECT count(*) FROM pg_settings WHERE name ~ '^enable_' AND setting <> reset_val)};
+my $log = 'CREATE TABLE log (changed int); ' . trigger('AFTER INSERT OR DELETE', "INSERT INTO log VALUES ($changed); RETURN NULL");
+tables(live => by_day(40) . "; $log", archive => "$dated; $log");
+like(batch('move', where => "$changed = 0", more => 'chunk_rows => 10'), qr/moved 40 rows/, "the condition has the database's planner settings");
+is(join(' ', map { run($_, 'SELECT count(*), max(changed) FROM log') } qw(live archive)), '40|0 40|0', 'and so have the triggers');
+
+stop_rig();
+done_testing();

@@ -1,0 +1,93 @@
+# The deletion of a batch waits only briefly for a lock, so the application is not the victim of a deadlock.
+#
+# Either coordinator will do.
+
+use strict;
+use warnings;
+
+use Test::More;
+use ZkBatchRig qw(start_rig stop_rig session_in caller_session run call_of batch tables ids await trigger);
+use ZkTest;
+
+my ($home, $far) = start_rig();
+
+# Returns a table with that many rows, each of which has a child.
+sub family
+{
+	my ($name, $count) = @_;
+	return <<"END";
+CREATE TABLE $name (id int PRIMARY KEY, v int);
+CREATE TABLE ${name}_line (item int PRIMARY KEY REFERENCES $name ON DELETE CASCADE, v int);
+INSERT INTO $name SELECT n, 0 FROM generate_series(1, $count) n;
+INSERT INTO ${name}_line TABLE $name;
+END
+}
+
+# The application has changed a child, and changes its parent when the batch has waited for longer than deadlock_timeout.
+foreach my $from (qw(live here))
+{
+	my $node = $from eq 'here' ? $home : $far;
+	tables($from => family('item', 6));
+	my $application = session_in($from);
+	run($application, 'SET search_path = app; BEGIN; UPDATE item_line SET v = 1 WHERE item = 2');
+	my $caller = batch('purge', from => $from, send => 1);
+	await('a wait', sub { run($from, 'SELECT count(*) FROM pg_locks WHERE NOT granted') });
+	run($application, 'SELECT pg_sleep(1.2)');
+	is($application->query('UPDATE item SET v = 1 WHERE id = 2; COMMIT'), '', "the application in $from commits");
+	like($caller->wait, qr/purged 6 rows(?!.*WARNING)/s, 'and the purge then takes all rows');
+	$application->quit;
+}
+
+# These run side by side, because each waits for ten seconds. Each has its table, what blocks it, and the result.
+my $counter = 'CREATE TABLE counter AS SELECT 0 AS n; ' . trigger('AFTER DELETE', 'UPDATE counter SET n = n + 1; RETURN NULL');
+my $blocked = qr/ERROR:  55P03: source table .*\nDETAIL:  The deletion of each of the last \d+ rows was blocked/;
+my %cases = (
+	children => [ family('children', 30), 'UPDATE children_line SET v = 1 WHERE item IN (4, 17, 18)',
+		qr/purged 27 rows.*WARNING:  \w+: left 3 locked rows(?!.*ERROR)/s, '4 17 18' ],
+	last_chunk => [ family('last_chunk', 12), 'UPDATE last_chunk_line SET v = 1 WHERE item > 10',
+		qr/WARNING:  \w+: left 2 locked rows(?!.*ERROR)/s, '11 12' ],
+	child_table => [ family('child_table', 3), 'LOCK child_table_line IN SHARE MODE', $blocked, '1 2 3' ],
+	own_table => [ family('own_table', 1), 'LOCK own_table IN SHARE MODE', $blocked, '1' ],
+	item => [ family('item', 2000) . $counter, 'UPDATE counter SET n = 0', qr/the last 100 rows was blocked/, join ' ', 1 .. 2000 ]);
+foreach my $from (qw(live here))
+{
+	tables($from => join ';', map { $cases{$_}[0] } sort keys %cases);
+}
+my @applications = map { session_in($_) } qw(live here);
+run($_, join ';', 'SET search_path = app; BEGIN', map { $cases{$_}[1] } sort keys %cases) foreach @applications;
+my %callers;
+foreach my $call ((map { [ 'live', $_ ] } sort keys %cases), [qw(here children)])
+{
+	my ($from, $table) = @$call;
+	my $session = $callers{"@$call"} = caller_session();
+	run($session, "SELECT zk_lock_acquire('$from/$table')");
+	$session->send(call_of('purge', from => $from, table => $table, more => "chunk_rows => 10, resource => '$from/$table'"));
+}
+foreach my $call (sort keys %callers)
+{
+	my ($from, $table) = split ' ', $call;
+	like($callers{$call}->wait, $cases{$table}[2], "$cases{$table}[1], in $from");
+	is(ids($from, $table), $cases{$table}[3], 'leaves the blocked rows');
+	$callers{$call}->quit;
+}
+$_->quit foreach @applications;
+
+# The fence and the destination wait as long as they need. A wait that has lasted a second is no short one.
+my $plain = 'CREATE TABLE item (id int PRIMARY KEY)';
+foreach my $case ([ live => q{SELECT "Zk".zk_fence_check('batch', token) FROM "Zk".zk_fence WHERE resource = 'batch'} ], [ archive => 'LOCK app.item' ])
+{
+	my ($place, $statement) = @$case;
+	tables(live => "$plain; INSERT INTO item VALUES (1)", archive => $plain);
+	my $other = session_in($place);
+	run($other, "BEGIN; $statement");
+	my $offset = -s $far->logfile;
+	my $caller = batch('move', send => 1);
+	my $long = q{SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query_start < clock_timestamp() - interval '0.5 s'};
+	await('a long wait', sub { $caller->answered || run($place, $long) || log_since($far, $offset) =~ /ERROR/ });
+	run($other, 'COMMIT');
+	ok($caller->wait =~ /moved 1 row/ && log_since($far, $offset) !~ /ERROR/, "a long wait in $place");
+	$other->quit;
+}
+
+stop_rig();
+done_testing();
