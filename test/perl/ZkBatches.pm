@@ -56,27 +56,25 @@ SET session_replication_role = replica;
 SET search_path = public, here;
 CREATE SEQUENCE step MINVALUE 0;
 CREATE SEQUENCE hold_at MINVALUE 0;
-CREATE FUNCTION count_step() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET lock_timeout = 0 AS $$
+CREATE FUNCTION step() RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET lock_timeout = 0 AS $$
 BEGIN
-	-- The procedures make all constraints immediate.
-	IF TG_NAME = 'before_write' THEN
-		SET CONSTRAINTS ALL DEFERRED;
-		RETURN NULL;
-	END IF;
-	IF TG_NAME = 'at_commit' THEN
-		IF current_setting('test.counted', true) = 'yes' THEN
-			RETURN NULL;
-		END IF;
-		SET LOCAL test.counted = 'yes';
-	END IF;
 	IF nextval('public.step') = pg_sequence_last_value('public.hold_at') THEN
 		PERFORM pg_advisory_xact_lock_shared(1);
+	END IF;
+END $$;
+CREATE FUNCTION count_step() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+	IF TG_NAME = 'at_write' THEN
+		PERFORM public.step();
+	ELSIF current_setting('test.counted', true) IS DISTINCT FROM 'yes' THEN
+		-- The procedures run all deferred triggers early. Only the commit runs the query of this cursor.
+		SET LOCAL test.counted = 'yes';
+		EXECUTE format('DECLARE commit_%s CURSOR WITH HOLD FOR SELECT public.step()', pg_current_xact_id());
 	END IF;
 	RETURN NULL;
 END $$
 END
 	run($session, <<"END") foreach @tables;
-CREATE TRIGGER before_write BEFORE INSERT OR DELETE ON $_ EXECUTE FUNCTION count_step();
 CREATE TRIGGER at_write AFTER INSERT OR DELETE ON $_ EXECUTE FUNCTION count_step();
 CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT OR DELETE ON $_ INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION count_step()
 END
@@ -140,6 +138,7 @@ sub tear_down
 #	target		it has mode target
 #	command		instead of a call of its first procedure
 #	calls		instead of the call of one job
+#	bad_row		the id of a row that the destination refuses, so that each attempt splits a chunk and fails
 #	keyed		the tables keep their primary keys, which would otherwise hide repeated rows
 sub recipe
 {
@@ -215,11 +214,12 @@ sub differences
 		push @wrong, "$schema has ($rows) instead of (@expected)" if $rows ne "@expected";
 	};
 	my $items = 'SELECT id, amount FROM item ORDER BY id';
-	$compare->($recipe->{from}, $items, map { "$_|$amount->{$_}" } $recipe->{removes} ? 8 : 1 .. 8);
+	my @bad = $recipe->{bad_row} // ();
+	$compare->($recipe->{from}, $items, map { "$_|$amount->{$_}" } $recipe->{removes} ? (@bad, 8) : 1 .. 8);
 	foreach my $schema (@{ $recipe->{to} })
 	{
 		if ($recipe->{sums}) { $compare->($schema, 'SELECT amount FROM total ORDER BY day', sum(@$amount{ 1 .. 3 }), sum(@$amount{ 4 .. 7 })); }
-		else { $compare->($schema, $items, map { "$_|$amount->{$_}" } 1 .. 7); }
+		else { $compare->($schema, $items, map { "$_|$amount->{$_}" } grep { $_ ne "@bad" } 1 .. 7); }
 	}
 	return join '; ', @wrong;
 }
@@ -232,6 +232,8 @@ sub prepare_trial
 	my $key = 'ALTER TABLE item DROP CONSTRAINT IF EXISTS item_pkey' . ($recipe->{keyed} ? ', ADD PRIMARY KEY (id)' : '');
 	run($_, "$reset DELETE FROM item; $key; SELECT setval('step', 0), setval('hold_at', 0)") foreach values %admin;
 	run($admin{dst}, 'DELETE FROM total');
+	run($admin{$_}, 'ALTER TABLE item DROP CONSTRAINT IF EXISTS bad') foreach qw(dst here);
+	run($admin{ $recipe->{to}[0] }, "ALTER TABLE item ADD CONSTRAINT bad CHECK (id <> $recipe->{bad_row})") if $recipe->{bad_row};
 	run($admin{here}, "SELECT zk_tick_reset('$_')") foreach @jobs;
 	run($caller, $recipe->{sql});
 	run($writer{ $recipe->{from} }, insert_rows($recipe, 1, 2, 3, 5) . 'BEGIN;' . insert_rows($recipe, 4));
@@ -269,6 +271,11 @@ sub trial
 				undef $fault;
 			}
 			my $answer = $caller->wait // croak "$call does not end";
+			if ($recipe->{bad_row})
+			{
+				await("$job to leave only the bad row", sub { $answer =~ /\(left 1 row/ || ($answer = $caller->query($call)) =~ /\(left 1 row/ });
+				next;
+			}
 			croak "$call fails without a fault: $answer" if !$held && $answer =~ /ERROR/;
 
 			# If a failed attempt has committed its tick, a later call finds that out.
@@ -306,6 +313,8 @@ sub check_recipes
 		'move' => built_in(qw(move src dst)),
 		'move in' => built_in(qw(move src here)),
 		'move out' => built_in(qw(move here dst)),
+		'move with a split' => { %{ built_in(qw(move src dst)) }, bad_row => 2 },
+		'move in with a split' => { %{ built_in(qw(move src here)) }, bad_row => 2 },
 		'copy' => built_in(qw(copy src dst)),
 		'copy in' => built_in(qw(copy src here)),
 		'fan-out' => recipe('fan-out', sql => twice(guide('fan-out')), target => 1, to => [qw(dst dst2)], calls => [ split /;\n/, twice(guide('fan-out-run')) ]),
