@@ -412,6 +412,14 @@ LANGUAGE C VOLATILE PARALLEL UNSAFE COST 10000;
 COMMENT ON FUNCTION zk_job_end(text, text) IS
 'record the tick of zk_job_begin as done, or the attempt as failed, and release the lock';
 
+CREATE FUNCTION zk_job_progress(rows bigint)
+RETURNS void
+AS 'MODULE_PATHNAME', 'zkl_job_progress'
+LANGUAGE C VOLATILE PARALLEL UNSAFE;
+
+COMMENT ON FUNCTION zk_job_progress(bigint) IS
+'add to the row count of the attempt that this backend runs; outside a job, do nothing';
+
 CREATE FUNCTION zk_schedule_ticks(schedule text, time_zone text, after timestamptz, count integer)
 RETURNS SETOF timestamptz
 AS 'MODULE_PATHNAME', 'zkl_schedule_ticks'
@@ -488,6 +496,14 @@ LANGUAGE C;
 
 COMMENT ON PROCEDURE zk_batch_purge(text, text, text, integer, interval, boolean, text) IS
 'delete the rows that meet a condition, in chunks';
+
+CREATE FUNCTION zk_batch_stop_at(deadline timestamptz)
+RETURNS void
+AS 'MODULE_PATHNAME', 'zkl_batch_stop_at'
+LANGUAGE C VOLATILE PARALLEL UNSAFE;
+
+COMMENT ON FUNCTION zk_batch_stop_at(timestamptz) IS
+'in the command of a job, set the time after which its batches begin no further chunk';
 
 --
 -- Seeing and operating.

@@ -46,13 +46,6 @@ zkl_library_1_5(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
-ZKL_SQL_FUNCTION(zkl_library_1_8);
-Datum
-zkl_library_1_8(PG_FUNCTION_ARGS)
-{
-	PG_RETURN_VOID();
-}
-
 void
 _PG_init(void)
 {

@@ -23,6 +23,7 @@
 #include "backend/args.h"
 #include "backend/guard/guard.h"
 #include "backend/job/attempt.h"
+#include "backend/job/running.h"
 #include "backend/job/schedule.h"
 #include "backend/job/target.h"
 #include "backend/messages.h"
@@ -280,7 +281,7 @@ zkl_attempt_start(ZklAttempt *attempt)
 	log_limit(attempt);
 	if (call->started)
 	{
-		zkl_history_start(store->name, call->token, call->plan.tick, call->caller);
+		zkl_running_start(store->name, call);
 		zkl_calls_note(store->name, call->token);
 	}
 	raise_verdict(attempt);
@@ -346,6 +347,7 @@ zkl_attempt_end(ZklAttempt *attempt, ZklEnding ending, const char *error)
 	ZklHold    *hold = zkl_attempt_hold(attempt);
 	ZklReport	report = {.ending = ending, .token = attempt->call.token, .now = GetCurrentTimestamp()};
 	ZklStore	store;
+	ZklStarted	ended;
 
 	if (hold != NULL)
 	{
@@ -361,7 +363,7 @@ zkl_attempt_end(ZklAttempt *attempt, ZklEnding ending, const char *error)
 		report.error = psprintf("%s; " ZKL_LACK_TEXT, report.error, timestamptz_to_str(attempt->call.lacked));
 	attempt->call.started = false;
 	attempt->call.limited = DT_NOBEGIN;
-	zkl_history_end(attempt->store.name, attempt->call.token, ending, error);
+	ended = zkl_running_end(attempt->store.name, attempt->call.token, ending, error);
 
 	/* A scheduler makes no further call while this one runs. */
 	zkl_calls_note(attempt->store.name, 0);
@@ -384,6 +386,11 @@ zkl_attempt_end(ZklAttempt *attempt, ZklEnding ending, const char *error)
 		ereport(LOG,
 				(errmsg("zklock: could not record the end of the attempt in the record of job \"%s\"", attempt->name),
 				 errhidestmt(true), errhidecontext(true)));
+	if (ending == ZKL_ENDING_DONE && zkl_running_is_dry(&ended))
+		ereport(WARNING,
+				(errmsg("job \"%s\" has made only dry runs in tick %s", attempt->name, timestamptz_to_str(ended.tick)),
+				 errdetail("The tick is done, but no batch has changed a row."),
+				 errhint("Remove the argument \"dry_run\" from the job's batches.")));
 }
 
 void

@@ -108,10 +108,4 @@ extern void zkl_early_error_record(const ZklAttempt *attempt, const ErrorData *e
 extern void zkl_early_error_check(const ZklAttempt *attempt, void (*check) (FunctionCallInfo, void *),
 								  FunctionCallInfo fcinfo, void *arg);
 
-/* history.c. Notes a start. If the backend exits before the attempt ends, it logs the attempt as failed. */
-extern void zkl_history_start(const char *job, int64 token, TimestampTz tick, const char *caller);
-
-/* Logs the end of an attempt whose start was noted. "error" can be NULL. Reads no catalog. */
-extern void zkl_history_end(const char *job, int64 token, ZklEnding ending, const char *error);
-
 #endif							/* ZKL_ATTEMPT_H */

@@ -19,6 +19,7 @@
 #include "utils/timestamp.h"
 
 #include "backend/job/command.h"
+#include "backend/job/running.h"
 
 typedef struct Execution
 {
@@ -122,6 +123,7 @@ zkl_command_execute(const ZklCommand *command, TimestampTz tick, ZklSession *ses
 	Execution	execution = {.command = command, .tick = pstrdup(timestamptz_to_str(tick))};
 	ErrorContextCallback context = {.previous = error_context_stack, .callback = execution_context, .arg = &execution};
 	ParamListInfo params = makeParamList(1);
+	ZklStarted *attempt = zkl_running_innermost();
 	ListCell   *cell;
 
 	params->params[0].value = TimestampTzGetDatum(tick);
@@ -131,6 +133,7 @@ zkl_command_execute(const ZklCommand *command, TimestampTz tick, ZklSession *ses
 
 	zkl_session_begin_tick(session);
 	error_context_stack = &context;
+	attempt->command = &context;
 	foreach(cell, command->statements)
 	{
 		const RawStmt *raw = lfirst_node(RawStmt, cell);
@@ -140,6 +143,11 @@ zkl_command_execute(const ZklCommand *command, TimestampTz tick, ZklSession *ses
 		else
 			execute_statement(command, raw, params);
 		zkl_session_after_statement(session, raw->stmt);
+
+		/* The remaining statements may assume a complete batch. */
+		if (attempt->is_stopped)
+			break;
 	}
+	attempt->command = NULL;
 	error_context_stack = context.previous;
 }

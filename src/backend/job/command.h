@@ -35,8 +35,8 @@ extern const char *zkl_command_find_fault(const ZklCommand *command);
 
 /*
  * Executes the statements as the current user, with the tick as $1, and discards their results.
- * Requires a nonatomic SPI connection. The caller commits the last transaction, and then ends the
- * tick in "session".
+ * A batch that stops at its deadline is the last one. Requires a started attempt and a nonatomic SPI
+ * connection. The caller commits the last transaction, and then ends the tick in "session".
  */
 extern void zkl_command_execute(const ZklCommand *command, TimestampTz tick, ZklSession *session);
 

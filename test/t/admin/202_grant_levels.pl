@@ -18,7 +18,8 @@ my %level = (
 	job => [
 		qw(zk_lock_acquire zk_lock_try_acquire zk_lock_wait zk_locks_acquire zk_locks_try_acquire zk_lock_release zk_lock_release_all
 		  zk_semaphore_acquire zk_semaphore_try_acquire zk_semaphore_wait zk_semaphore_release zk_tick_claim zk_tick_done zk_tick_last
-		  zk_job_run zk_fence_present zk_job_run_due zk_job_begin zk_job_end zk_batch_move zk_batch_copy zk_batch_purge)],
+		  zk_job_run zk_fence_present zk_job_run_due zk_job_begin zk_job_end zk_batch_move zk_batch_copy zk_batch_purge
+		  zk_job_progress zk_batch_stop_at)],
 	fence => [qw(zk_fence_check zk_fence_guard zk_fence_once zk_fence_once_last zk_fence_require SELECT:zk_fence_remote INSERT:zk_fence_remote)],
 	monitor => [
 		qw(zk_locks zk_session zk_lock_stats zk_lock_stats_total zk_lock_queue zk_lock_chain zk_waits zk_cluster_locks zk_cluster_jobs
@@ -151,12 +152,14 @@ command_like([ 'zklock-run', '-q', '-d', $node->connstr('restored') . ' user=bat
 	qr/^\d+$/, 'job is enough for zklock-run');
 
 # Older versions lack some objects. The update adds them to each whole level, and to nothing else.
-my $since_1_7 = qr/zk_batch_|zk_cluster_servers|zk_check/;
+my $since_1_8 = qr/zk_job_progress|zk_batch_stop_at|zk_job_runs/;
+my $since_1_7 = qr/zk_batch_|zk_cluster_servers|zk_check|$since_1_8/;
 my %new_objects = (
 	'1.1' => qr/zk_job_(?!run$)|zk_jobs|zk_schedule_ticks|zk_fence_require|$since_1_7/,
 	'1.2' => qr/zk_job_add_tick|zk_job_set_retry|zk_fence_require|$since_1_7/,
 	'1.5' => qr/zk_fence_require|$since_1_7/,
-	'1.6' => $since_1_7);
+	'1.6' => $since_1_7,
+	'1.7' => $since_1_8);
 sql($node, qq{CREATE ROLE "old $_"}) foreach keys %level;
 foreach my $version (sort keys %new_objects)
 {

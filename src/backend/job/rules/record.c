@@ -43,7 +43,8 @@ typedef enum Type
 	TYPE_NUMBER,				/* from 0 to "limit" */
 	TYPE_INSTANT,
 	TYPE_TURNS,
-	TYPE_LIMIT					/* an attempt's token and its timeout */
+	TYPE_LIMIT,					/* an attempt's token and its timeout */
+	TYPE_COUNT					/* an attempt's token and its rows */
 } Type;
 
 typedef struct Key
@@ -94,10 +95,13 @@ static const Key keys[] = {
 
 	/* Without these two, a job behaves as in version 1.3. */
 	{"floor", TYPE_INSTANT, AT(floor), 0},
-	{"limit", TYPE_LIMIT, AT(attempt_timeout), 0},
+	{"limit", TYPE_LIMIT, AT(attempt_timeout), ZKL_DURATION_MAX},
 
 	/* Without this one, a first tick can be missed without a warning. */
 	{"since", TYPE_INSTANT, AT(first_owed), 0},
+
+	/* Without this one, an attempt shows no count until it reports. */
+	{"rows", TYPE_COUNT, AT(rows), INT64_MAX},
 
 	{"error", TYPE_TEXT, AT(error), ZKL_ERROR_SIZE} /* must be last */
 };
@@ -110,12 +114,14 @@ typedef struct Reading
 	const char *member_start;	/* just after the previous value */
 	bool		seen[NKEYS];
 	int64_t		limit_token;
+	int64_t		rows_token;
 } Reading;
 
 void
 zkl_record_init(ZklRecord *record)
 {
 	memset(record, 0, sizeof(*record));
+	record->rows = ZKL_NO_ROWS;
 	for (size_t i = 0; i < NKEYS; i++)
 		if (keys[i].type == TYPE_INSTANT)
 			*(int64_t *) ((char *) record + keys[i].offset) = ZKL_CALENDAR_NONE;
@@ -178,6 +184,15 @@ format_turns(char *json, const ZklTurns *turns)
 	memcpy(json, "\"", 2);
 }
 
+/* Is this a value of the latest attempt, which is stored with its token? */
+static bool
+has_attempt_value(const ZklRecord *record, Type type)
+{
+	if (type == TYPE_LIMIT)
+		return record->unreported && record->attempt_timeout != record->timeout;
+	return type == TYPE_COUNT && record->rows != ZKL_NO_ROWS;
+}
+
 /* Writes the JSON text of a value, or "" if it is absent. Text is cut to "room" bytes. */
 static void
 format_value(char json[ZKL_RECORD_SIZE], const ZklRecord *record, const Key *key, size_t room)
@@ -198,7 +213,7 @@ format_value(char json[ZKL_RECORD_SIZE], const ZklRecord *record, const Key *key
 		snprintf(json, ZKL_RECORD_SIZE, "%" PRId64, *number + EPOCH);
 	else if (key->type == TYPE_TURNS && record->turns.n > 0)
 		format_turns(json, &record->turns);
-	else if (key->type == TYPE_LIMIT && record->unreported && *number != record->timeout)
+	else if (has_attempt_value(record, key->type))
 		snprintf(json, ZKL_RECORD_SIZE, "\"%" PRId64 ":%" PRId64 "\"", record->token, *number);
 }
 
@@ -304,8 +319,9 @@ parse_turns(const char *json, ZklTurns *turns)
 	return true;
 }
 
+/* Reads "token:value". */
 static bool
-parse_limit(const char *json, int64_t *token, int64_t *timeout)
+parse_attempt_value(const char *json, const Key *key, int64_t *token, int64_t *value)
 {
 	char		text[48];
 	char	   *colon = parse_text(json, text, sizeof(text)) ? strchr(text, ':') : NULL;
@@ -313,7 +329,7 @@ parse_limit(const char *json, int64_t *token, int64_t *timeout)
 	if (colon == NULL)
 		return false;
 	*colon = '\0';
-	return parse_number(text, 1, INT64_MAX, token) && parse_number(colon + 1, 0, ZKL_DURATION_MAX, timeout);
+	return parse_number(text, 1, INT64_MAX, token) && parse_number(colon + 1, 0, key->limit, value);
 }
 
 static bool
@@ -340,7 +356,9 @@ parse_value(const char *json, Reading *reading, const Key *key)
 		case TYPE_TURNS:
 			return parse_turns(json, value);
 		case TYPE_LIMIT:
-			return parse_limit(json, &reading->limit_token, value);
+			return parse_attempt_value(json, key, &reading->limit_token, value);
+		case TYPE_COUNT:
+			return parse_attempt_value(json, key, &reading->rows_token, value);
 	}
 	return false;
 }
@@ -407,5 +425,7 @@ zkl_record_read(const char *bytes, size_t len, ZklRecord *record)
 		record->added = ZKL_CALENDAR_NONE;
 	if (reading.limit_token == 0 || reading.limit_token != record->token)
 		record->attempt_timeout = record->timeout;
+	if (reading.rows_token != record->token)
+		record->rows = ZKL_NO_ROWS;
 	return true;
 }

@@ -101,6 +101,9 @@
 /* Keys of later releases are kept up to this total length. */
 #define ZKL_RECORD_UNKNOWN	80
 
+/* The count of an attempt in which nothing has counted. */
+#define ZKL_NO_ROWS			(-1)
+
 /* The longest max_delay and timeout, in microseconds. It is longer than the calendar. */
 #define ZKL_DURATION_MAX	INT64_C(999999999999999999)
 
@@ -146,6 +149,8 @@ typedef struct ZklRecord
 	bool		unreported;		/* it runs, or has ended without a report */
 	int64_t		attempt_timeout;	/* the timeout that it began with */
 	int64_t		duration;		/* microseconds; 0 = not known */
+	int64_t		rows;			/* its count so far, until it has a duration;
+								 * or ZKL_NO_ROWS */
 
 	int64_t		failures;		/* since the last success or skip */
 	int64_t		tried;			/* with max_attempts: failures of tried_tick */

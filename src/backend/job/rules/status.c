@@ -149,6 +149,7 @@ zkl_status_start(ZklRecord *record, const ZklTurnCall *call, const char *caller,
 	record->unreported = true;
 	record->attempt_timeout = record->timeout;
 	record->duration = 0;
+	record->rows = ZKL_NO_ROWS;
 	record->found_dead_at = ZKL_CALENDAR_NONE;
 	zkl_status_settle_added(record);
 }
@@ -159,6 +160,7 @@ zkl_status_report(ZklRecord *record, const ZklReport *report)
 	if (report->token == record->token)
 	{
 		record->duration = report->duration;
+		record->rows = ZKL_NO_ROWS;
 		if (report->tick_is_over)
 			set_last_tick(record, record->tick);
 		if (report->ending == ZKL_ENDING_FAILED)
@@ -180,6 +182,13 @@ zkl_status_report(ZklRecord *record, const ZklReport *report)
 		set_error(record, report->error);
 		record->error_at = report->now;
 	}
+}
+
+void
+zkl_status_count(ZklRecord *record, int64_t token, int64_t rows)
+{
+	if (record->token == token && record->duration == 0 && zkl_record_is_scheduled(record))
+		record->rows = rows;
 }
 
 bool

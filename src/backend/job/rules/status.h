@@ -62,6 +62,9 @@ extern void zkl_status_abandon(ZklRecord *record);
 extern void zkl_status_start(ZklRecord *record, const ZklTurnCall *call, const char *caller, int64_t token);
 extern void zkl_status_report(ZklRecord *record, const ZklReport *report);
 
+/* Sets the count of an attempt, if it is the latest one of a job with a schedule and has not reported. */
+extern void zkl_status_count(ZklRecord *record, int64_t token, int64_t rows);
+
 /* Is the retry delay of this tick still running? */
 extern bool zkl_status_is_delayed(const ZklRecord *record, int64_t tick, int64_t now);
 
