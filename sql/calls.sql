@@ -45,3 +45,8 @@ SELECT zk_lock_is_held('calls');
 SELECT zk_lock_release('calls');
 DO $$ BEGIN IF zk_lock_try_acquire('calls') IS NOT NULL THEN PERFORM zk_lock_release('calls'); END IF; END $$;
 SELECT zk_lock_is_held('calls');
+
+-- outside a job, a count does nothing and a deadline is an error
+SELECT zk_job_progress(1);
+SELECT zk_batch_stop_at(now());
+SELECT count(*) FROM zk_job_runs('calls');

@@ -10,6 +10,7 @@ SHOW zklock.max_locks_per_role;
 SHOW zklock.reserved_locks;
 SHOW zklock.new_directories_per_second;
 SHOW zklock.deadlock_detection;
+SHOW zklock.job_history;
 SHOW zklock.ssl_ca_file;
 SHOW zklock.ssl_cert_file;
 SHOW zklock.ssl_key_file;
@@ -48,6 +49,7 @@ ALTER SYSTEM SET zklock.max_locks = 0;
 SET zklock.acquire_timeout = -1;
 \set VERBOSITY default
 SET zklock.backend_level = 'maybe';
+SET zklock.job_history = 'maybe';
 SET zklock.idle_loss = 'ignore';
 SET zklock.hosts = 'localhost:2181';
 SET zklock.deadlock_detection = off;

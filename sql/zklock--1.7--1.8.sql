@@ -27,6 +27,16 @@ LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION @extschema@.zk_batch_stop_at(timestamptz) IS
 'in the command of a job, set the time after which its batches begin no further chunk';
 
+CREATE FUNCTION @extschema@.zk_job_runs(name text,
+	OUT tick timestamptz, OUT caller text, OUT started_at timestamptz, OUT duration interval,
+	OUT outcome text, OUT rows_done bigint, OUT error text)
+RETURNS SETOF record
+AS 'MODULE_PATHNAME', 'zkl_job_runs'
+LANGUAGE C VOLATILE PARALLEL RESTRICTED COST 10000 ROWS 20;
+
+COMMENT ON FUNCTION @extschema@.zk_job_runs(text) IS
+'recent attempts of a job on all servers, the newest first';
+
 --
 -- Privileges.
 --
@@ -34,7 +44,8 @@ COMMENT ON FUNCTION @extschema@.zk_batch_stop_at(timestamptz) IS
 -- The new routines, with their levels; see src/backend/admin/grants.c.
 CREATE TEMPORARY TABLE zklock_new (routine, level) AS VALUES
 	('@extschema@.zk_job_progress(bigint)'::regprocedure::oid, 'job'),
-	('@extschema@.zk_batch_stop_at(timestamptz)'::regprocedure::oid, 'job');
+	('@extschema@.zk_batch_stop_at(timestamptz)'::regprocedure::oid, 'job'),
+	('@extschema@.zk_job_runs(text)'::regprocedure::oid, 'monitor');
 
 -- What those levels have in 1.7. A name alone stands for EXECUTE. The level "operate" includes "monitor".
 CREATE TEMPORARY TABLE zklock_levels (level, privileges) AS VALUES
@@ -75,8 +86,11 @@ BEGIN
 
 	-- A role that has a whole level gets its new routines. pg_dump omits the privileges that an extension's
 	-- script has granted, because pg_init_privs records them. So that record is saved first and put back.
+	-- It has pg_monitor, as after the install script, even if that role has lost a part of its level.
+	GRANT EXECUTE ON FUNCTION @extschema@.zk_job_runs(text) TO pg_monitor;
 	CREATE TEMPORARY TABLE zklock_initial AS
 		SELECT oid, coalesce(proacl, acldefault('f', proowner)) AS acl FROM pg_proc JOIN pg_temp.zklock_new ON oid = routine;
+	REVOKE EXECUTE ON FUNCTION @extschema@.zk_job_runs(text) FROM pg_monitor;
 	FOR command IN
 		SELECT format('GRANT EXECUTE ON ROUTINE %s TO %s', routine::regprocedure, role)
 		FROM (SELECT role, array_agg(privilege) AS has FROM pg_temp.zklock_privileges WHERE NOT is_owner GROUP BY role) r

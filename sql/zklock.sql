@@ -467,6 +467,16 @@ COMMENT ON COLUMN zk_jobs.retry_delay IS 'time from a failure to the next attemp
 COMMENT ON COLUMN zk_jobs.max_attempts IS 'failed attempts after which a tick is skipped';
 COMMENT ON COLUMN zk_jobs.last_called_at IS 'time of the latest call of the job on this server, or the current time during its attempt; NULL if there was none since the server started';
 
+CREATE FUNCTION zk_job_runs(name text,
+	OUT tick timestamptz, OUT caller text, OUT started_at timestamptz, OUT duration interval,
+	OUT outcome text, OUT rows_done bigint, OUT error text)
+RETURNS SETOF record
+AS 'MODULE_PATHNAME', 'zkl_job_runs'
+LANGUAGE C VOLATILE PARALLEL RESTRICTED COST 10000 ROWS 20;
+
+COMMENT ON FUNCTION zk_job_runs(text) IS
+'recent attempts of a job on all servers, the newest first';
+
 --
 -- Batches. "source" has no default, because an omitted server would purge a local table of the same name.
 --
@@ -856,3 +866,5 @@ GRANT SELECT ON zk_jobs TO pg_monitor;
 GRANT EXECUTE ON FUNCTION zk_jobs(), zk_schedule_ticks(text, text, timestamptz, integer) TO pg_monitor;
 
 GRANT EXECUTE ON FUNCTION zk_cluster_servers(), zk_check() TO pg_monitor;
+
+GRANT EXECUTE ON FUNCTION zk_job_runs(text) TO pg_monitor;

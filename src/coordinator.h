@@ -190,8 +190,11 @@ typedef enum ZklNoteKind
 								 * needs it to stay writes it again by then */
 	ZKL_NOTE_JOB,				/* like a TICK in all respects: a job's
 								 * schedule and its latest attempt */
-	ZKL_NOTE_MEMBER				/* a session's member node, under its own
+	ZKL_NOTE_MEMBER,			/* a session's member node, under its own
 								 * name. It can only be listed. */
+	ZKL_NOTE_SUCCESSES,			/* like a JOB, but never counted or listed:
+								 * one half of a job's history */
+	ZKL_NOTE_FAILURES			/* the other half */
 } ZklNoteKind;
 
 #define ZKL_NOTE_SIZE		1024	/* bytes of data */
@@ -365,19 +368,26 @@ zkl_question_name(const ZklQuestion *question, int index)
 	return name < end ? name : NULL;
 }
 
-/* Sets the folder that has the notes of a kind. */
+/*
+ * Sets the folder that has the notes of a kind. The history is outside .zklock, where its keys would displace
+ * others from the check of etcd's members. No folder's name may be longer, for ZKL_NOTE_PATH_SIZE.
+ */
 static inline void
 zkl_folder_of_notes(char buf[ZKL_NOTE_PATH_SIZE], const char *root, ZklNoteKind kind)
 {
 	if (kind == ZKL_NOTE_JOB)
 		snprintf(buf, ZKL_NOTE_PATH_SIZE, "%s/.zklock/jobs", root);
+	else if (kind == ZKL_NOTE_SUCCESSES)
+		snprintf(buf, ZKL_NOTE_PATH_SIZE, "%s/.zklock-done", root);
+	else if (kind == ZKL_NOTE_FAILURES)
+		snprintf(buf, ZKL_NOTE_PATH_SIZE, "%s/.zklock-fail", root);
 	else if (kind == ZKL_NOTE_MEMBER)
 		snprintf(buf, ZKL_NOTE_PATH_SIZE, "%s/.zklock", root);
 	else
 		zkl_note_folder(buf, root, kind == ZKL_NOTE_TICK);
 }
 
-/* Sets the path of a TICK, a JOB or a MEMBER. */
+/* Sets the path of a note of any kind but WAITS. */
 static inline void
 zkl_path_of_note(char buf[ZKL_NOTE_PATH_SIZE], const char *root, ZklNoteKind kind, const char *name)
 {
@@ -679,7 +689,7 @@ typedef struct ZklCoordinatorOps
  * with the same sizes, in case that the number was forgotten.
  * ------------------------------------------------------------------------
  */
-#define ZKL_LIBRARY_NUMBER	11
+#define ZKL_LIBRARY_NUMBER	12
 #define ZKL_LIBRARY_SIZES \
 	{ \
 		sizeof(ZklCoordinatorOps), sizeof(ZklTarget), sizeof(ZklHost), sizeof(ZklWant), \

@@ -100,6 +100,7 @@ bool		zkl_backend_level = true;
  * the request for a lock to a standby and the work to the primary. Superuser.
  */
 bool		zkl_standby_locks = true;
+bool		zkl_job_history = true;
 
 /*
  * How much of the lease must be left for a transaction to pass PRE_COMMIT, and
@@ -419,6 +420,11 @@ zkl_settings_define(void)
 							 "Allows locks, semaphores and ticks to be acquired on a standby.",
 							 "Turn it off where a router may send read-only statements to a standby.",
 							 &zkl_standby_locks, true,
+							 PGC_SUSET, 0, NULL, NULL, NULL);
+	DefineCustomBoolVariable("zklock.job_history",
+							 "Stores the recent attempts of scheduled jobs in the coordinator.",
+							 "zk_job_runs shows them.",
+							 &zkl_job_history, true,
 							 PGC_SUSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("zklock.commit_margin",
 							"Sets the minimum remaining lease time required to commit or to acquire a lock.",

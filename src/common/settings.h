@@ -58,6 +58,7 @@ extern int	zkl_server_tick_time;
 extern int	zkl_acquire_timeout;
 extern bool zkl_backend_level;
 extern bool zkl_standby_locks;
+extern bool zkl_job_history;
 extern int	zkl_commit_margin;
 extern int	zkl_idle_loss;
 extern int	zkl_on_revoke;

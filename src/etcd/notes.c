@@ -5,6 +5,8 @@
  *
  *		<root>/.zklock/ticks/<name>				TICK, without a lease
  *		<root>/.zklock/jobs/<name>				JOB, without a lease
+ *		<root>/.zklock-done/<name>				SUCCESSES, without a lease
+ *		<root>/.zklock-fail/<name>				FAILURES, without a lease
  *		<root>/.zklock/waits/<session>-<part>	WAITS, on the session's lease
  *
  * A note's version is the key's mod_revision, which no other write will ever have.
@@ -51,12 +53,19 @@ note_key(const Etcd *etcd, const ZklQuestion *question, char buf[ZKL_NOTE_PATH_S
 		zkl_path_of_note(buf, etcd->target.root, note->kind, question->name);
 }
 
+/* Only these kinds have a place in note_total. */
+static bool
+is_counted(ZklNoteKind kind)
+{
+	return kind == ZKL_NOTE_TICK || kind == ZKL_NOTE_JOB;
+}
+
 static bool
 needs_count(const Etcd *etcd, const ZklQuestion *question, ZklTime now)
 {
 	ZklNoteKind kind = question->note.kind;
 
-	if (kind == ZKL_NOTE_WAITS || question->may_be_stale)
+	if (!is_counted(kind) || question->may_be_stale)
 		return false;
 	return question->enough <= 0 || etcd->note_total[kind] < question->enough || now >= etcd->note_total_until[kind];
 }
@@ -225,12 +234,13 @@ on_read(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 			note->version = remember_unchecked(etcd, note);
 	}
 	range = etcd_part_range(txn, 1);
-	if (range != NULL)
+	if (range != NULL && is_counted(note->kind))
 	{
 		etcd->note_total[note->kind] = (int) Min(range->count, INT32_MAX);
 		etcd->note_total_until[note->kind] = now + TOTAL_LIFETIME;
 	}
-	note->total = etcd->note_total[note->kind];
+	if (is_counted(note->kind))
+		note->total = etcd->note_total[note->kind];
 	etcd_asked_answer(etcd, call->place, said, ZKL_ANSWER_OK, "");
 }
 
@@ -247,7 +257,7 @@ on_written(Etcd *etcd, Call *call, const Answer *answer, ZklTime now)
 	if (txn->succeeded && asked->question.note.len > 0 &&
 		(said->note.kind == ZKL_NOTE_WAITS || etcd_check_has_passed(&etcd->conn)))
 		said->note.version = txn->header->revision;
-	if (asked->question.note.len == 0)
+	if (asked->question.note.len == 0 && is_counted(said->note.kind))
 		etcd->note_total_until[said->note.kind] = 0;
 	etcd_asked_answer(etcd, call->place, said, txn->succeeded ? ZKL_ANSWER_OK : ZKL_ANSWER_CHANGED, "");
 }

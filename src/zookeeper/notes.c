@@ -5,6 +5,8 @@
  *
  *		<root>/.zklock/ticks/<name>				TICK, persistent
  *		<root>/.zklock/jobs/<name>				JOB, like a TICK
+ *		<root>/.zklock-done/<name>				SUCCESSES, like a TICK
+ *		<root>/.zklock-fail/<name>				FAILURES, like a TICK
  *		<root>/.zklock/waits/<session>-<part>	WAITS, ephemeral
  *
  * ZooKeeper counts how often a node was written, and begins at 0 again with another node of

@@ -15,7 +15,7 @@ use Test::More ();
 use ZkTest;
 use ZkWire qw(with_lost_connection);
 
-our @EXPORT_OK = qw(job_server tick schedule_hourly run_due job job_becomes answer record_path);
+our @EXPORT_OK = qw(job_server tick schedule_hourly run_due job job_becomes answer record_path runs history_path);
 
 # job_server($name, $zk, %options): a server that shows times in UTC, with a long session.
 # Its procedure gate() waits while another connection holds advisory lock 1.
@@ -69,5 +69,15 @@ sub job_becomes
 }
 
 sub record_path { my ($name) = @_; return ROOT . "/.zklock/jobs/$name"; }
+
+# runs($node, $name, $columns): those columns of zk_job_runs, the newest attempt first.
+sub runs
+{
+	my ($node, $name, $columns) = @_;
+	return sql($node, "SELECT $columns FROM zk_job_runs('$name')");
+}
+
+# history_path($kind, $name): the note of the kind "done" or "fail".
+sub history_path { my ($kind, $name) = @_; return ROOT . "/.zklock-$kind/$name"; }
 
 1;

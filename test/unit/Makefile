@@ -55,8 +55,8 @@ $(BUILD)/test_heartbeat_watch: $(SRC)/worker/heartbeat_watch.c
 $(BUILD)/test_near_miss: $(SRC)/common/near_miss.c
 
 # The pure files of scheduled jobs.
-JOB = $(addprefix $(SRC)/backend/job/rules/,calendar.c call.c change.c cron.c deadline.c record.c spelling.c status.c turns.c)
-$(BUILD)/test_calendar $(BUILD)/test_cron $(BUILD)/test_job_record $(BUILD)/test_job_turns: $(JOB:$(SRC)/%.c=$(BUILD)/parts/%.o)
+JOB = $(addprefix $(SRC)/backend/job/rules/,calendar.c call.c change.c cron.c deadline.c record.c runs.c spelling.c status.c turns.c)
+$(BUILD)/test_calendar $(BUILD)/test_cron $(BUILD)/test_job_record $(BUILD)/test_job_runs $(BUILD)/test_job_turns: $(JOB:$(SRC)/%.c=$(BUILD)/parts/%.o)
 $(BUILD)/fuzz_jobs: $(JOB)
 
 # The explorer needs speed, so it has no sanitizers.

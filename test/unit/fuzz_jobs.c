@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * fuzz_jobs.c
- *	  libFuzzer target: schedules with their calendar, and job records.
+ *	  libFuzzer target: schedules with their calendar, job records, and histories.
  *
- * The input is tried as a job record. Its first 10 bytes then choose an instant and a clock change,
- * and the rest is tried as a schedule. A second reader of cron fields checks that the stored spelling
- * has the values of the given one.
+ * The input is tried as a job record, and as a note of a history. Its first 10 bytes then choose an instant
+ * and a clock change, and the rest is tried as a schedule. A second reader of cron fields checks that the
+ * stored spelling has the values of the given one.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -17,6 +17,7 @@
 #include <strings.h>
 
 #include "backend/job/rules/cron.h"
+#include "backend/job/rules/runs.h"
 #include "backend/job/rules/status.h"
 
 #define HEAD	10
@@ -169,12 +170,39 @@ try_record(const char *bytes, size_t size)
 	MUST(strcmp(first, second) == 0);
 }
 
+/* The input is a note, and also the texts of a new entry. That entry must survive, and a rewrite change nothing. */
+static void
+try_history(const char *bytes, size_t size)
+{
+	char	   *text = strndup(bytes, size);
+	char		first[ZKL_RUNS_SIZE];
+	char		second[ZKL_RUNS_SIZE];
+	ZklRun		run = {.token = INT64_MAX, .duration = 1, .outcome = ZKL_RUN_FAILED};
+	ZklRuns		runs = {.n = 0};
+	size_t		len;
+
+	MUST(text != NULL);
+	zkl_run_set_texts(&run, text, text);
+	free(text);
+	zkl_runs_add(&runs, &run);
+	zkl_runs_read(&runs, bytes, size);
+	for (int i = 1; i < runs.n; i++)
+		MUST(runs.list[i].token > 0 && runs.list[i].token < runs.list[i - 1].token);
+	len = zkl_runs_write(&runs, first);
+	runs.n = 0;
+	zkl_runs_read(&runs, first, len);
+	MUST(runs.n > 0 && strcmp(runs.list[0].caller, run.caller) == 0 && strcmp(runs.list[0].error, run.error) == 0);
+	if (runs.n < ZKL_RUNS_PER_NOTE)
+		MUST(zkl_runs_write(&runs, second) == len && memcmp(first, second, len) == 0);
+}
+
 int
 LLVMFuzzerTestOneInput(const uint8_t *bytes, size_t size)
 {
 	char	   *text;
 
 	try_record((const char *) bytes, size);
+	try_history((const char *) bytes, size);
 	if (size < HEAD)
 		return 0;
 	text = strndup((const char *) bytes + HEAD, size - HEAD);

@@ -75,7 +75,7 @@ test_longest(void)
 		.paused = true, .last_tick = far, .token = INT64_MAX, .tick = far, .started_at = far, .unreported = true,
 		.duration = INT64_MAX, .failures = INT64_MAX, .error_token = INT64_MAX, .error_at = far,
 		.turns = {.n = ZKL_TURNS_CALLERS, .deadline = far, .tick = far}, .added = NONE, .tried_tick = NONE, .found_dead_at = NONE,
-		.floor = NONE, .attempt_timeout = INT64_MAX
+		.floor = NONE, .attempt_timeout = INT64_MAX, .rows = ZKL_NO_ROWS
 	};
 	char		text[ZKL_RECORD_SIZE];
 	size_t		len;
@@ -94,7 +94,7 @@ test_longest(void)
 	record.mode = ZKL_JOB_TARGET;
 	record.added = record.tried_tick = record.found_dead_at = record.floor = far;
 	record.attempt_timeout = 1;
-	record.retry_delay = record.max_attempts = record.tried = record.owner = INT64_MAX;
+	record.retry_delay = record.max_attempts = record.tried = record.owner = record.rows = INT64_MAX;
 	len = zkl_record_write(&record, text);
 	CHECK(len < ZKL_RECORD_SIZE && len == strlen(text) && read_text(text, &record) && record.added == far,
 		  "with the later keys it still fits, and keeps an added tick");

@@ -139,6 +139,7 @@ static const Privilege privileges[] = {
 	{"zk_jobs", ACL_EXECUTE, LEVELS_OBSERVING, VERSION(1, 2)},
 	{"zk_cluster_servers", ACL_EXECUTE, LEVELS_OBSERVING, VERSION(1, 7)},
 	{"zk_check", ACL_EXECUTE, LEVELS_OBSERVING, VERSION(1, 7)},
+	{"zk_job_runs", ACL_EXECUTE, LEVELS_OBSERVING, VERSION(1, 8)},
 
 	{"zk_fence", ACL_SELECT, LEVEL_OPERATE, VERSION(1, 1)},
 	{"zk_lock_break", ACL_EXECUTE, LEVEL_OPERATE, VERSION(1, 1)},

@@ -23,6 +23,7 @@
 #include "backend/args.h"
 #include "backend/guard/guard.h"
 #include "backend/job/attempt.h"
+#include "backend/job/history.h"
 #include "backend/job/running.h"
 #include "backend/job/schedule.h"
 #include "backend/job/target.h"
@@ -250,6 +251,16 @@ zkl_attempt_log_outcome(const ZklAttempt *attempt)
 				 errhidestmt(true), errhidecontext(true)));
 }
 
+/* The start has replaced the attempt before in the job record. Without a report, that one has no entry yet. */
+static void
+keep_predecessor(const ZklAttempt *attempt)
+{
+	const ZklRun *run = &attempt->call.predecessor;
+
+	if (run->token != 0 && run->token != attempt->call.token && zkl_record_is_scheduled(&attempt->store.record))
+		zkl_history_add(attempt->store.name, run);
+}
+
 bool
 zkl_attempt_start(ZklAttempt *attempt)
 {
@@ -283,6 +294,7 @@ zkl_attempt_start(ZklAttempt *attempt)
 	{
 		zkl_running_start(store->name, call);
 		zkl_calls_note(store->name, call->token);
+		keep_predecessor(attempt);
 	}
 	raise_verdict(attempt);
 	return call->started;
@@ -341,6 +353,27 @@ zkl_attempt_warn_of_gap(const ZklAttempt *attempt)
 				 attempt->call.lacked == DT_NOBEGIN ? errhint("Set or raise max_delay to run missed ticks later.") : 0));
 }
 
+/* Adds a reported attempt to the history. "error" is that of zkl_attempt_end(). */
+static void
+add_to_history(const ZklStarted *ended, const ZklReport *report, const char *error)
+{
+	ZklRun		run = {.token = ended->token, .tick = ended->tick, .started_at = ended->started_at};
+	const char *text = "";
+
+	run.duration = report->duration;
+	run.rows = ended->rows;
+	run.outcome = ended->is_stopped ? ZKL_RUN_STOPPED : ZKL_RUN_DONE;
+	if (report->ending == ZKL_ENDING_FAILED)
+	{
+		run.outcome = ZKL_RUN_FAILED;
+		text = zkl_guess_utf8(error);
+	}
+	else if (zkl_running_is_dry(ended))
+		text = "the attempt has made only dry runs";
+	zkl_run_set_texts(&run, ended->caller, text);
+	zkl_history_add(ended->job, &run);
+}
+
 void
 zkl_attempt_end(ZklAttempt *attempt, ZklEnding ending, const char *error)
 {
@@ -386,6 +419,8 @@ zkl_attempt_end(ZklAttempt *attempt, ZklEnding ending, const char *error)
 		ereport(LOG,
 				(errmsg("zklock: could not record the end of the attempt in the record of job \"%s\"", attempt->name),
 				 errhidestmt(true), errhidecontext(true)));
+	if (!store.failed && ending != ZKL_ENDING_VOID && zkl_record_is_scheduled(&store.record))
+		add_to_history(&ended, &report, error);
 	if (ending == ZKL_ENDING_DONE && zkl_running_is_dry(&ended))
 		ereport(WARNING,
 				(errmsg("job \"%s\" has made only dry runs in tick %s", attempt->name, timestamptz_to_str(ended.tick)),

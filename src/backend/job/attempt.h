@@ -74,7 +74,7 @@ extern void zkl_attempt_warn_of_gap(const ZklAttempt *attempt);
 extern ZklHold *zkl_attempt_hold(const ZklAttempt *attempt);
 
 /*
- * Logs the end of a started attempt, and reports it in the job record if the coordinator answers.
+ * Logs the end of a started attempt, and reports it in the job record and the history if the coordinator answers.
  * "error" is in the database's encoding, and NULL unless the attempt has failed.
  */
 extern void zkl_attempt_end(ZklAttempt *attempt, ZklEnding ending, const char *error);

@@ -21,6 +21,7 @@
 
 #include "backend/args.h"
 #include "backend/functions.h"
+#include "backend/job/history.h"
 #include "backend/job/mistakes.h"
 #include "backend/job/rules/change.h"
 #include "backend/job/schedule.h"
@@ -333,7 +334,8 @@ zkl_job_schedule(PG_FUNCTION_ARGS)
 /*
  * zk_job_unschedule(name text) returns boolean
  *
- * This also removes a record that is invalid, or that zk_job_run has created.
+ * This also removes a record that is invalid, or that zk_job_run has created. It removes the history even
+ * without a record, because servers before 1.8 leave that behind.
  */
 Datum
 zkl_job_unschedule(PG_FUNCTION_ARGS)
@@ -366,6 +368,7 @@ zkl_job_unschedule(PG_FUNCTION_ARGS)
 				(errmsg("job \"%s\" gives up ticks that are due and not done", op->job),
 				 errdetail("The first of them is %s.", timestamptz_to_str(op->change.given_up)),
 				 errhint("A new schedule runs those that are open only if its first_at is not after them.")));
+	zkl_history_remove(op->store.name);
 	PG_RETURN_BOOL(was_scheduled);
 }
 

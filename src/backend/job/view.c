@@ -1,9 +1,9 @@
 /*-------------------------------------------------------------------------
  *
  * view.c
- *	  The view zk_jobs.
+ *	  The view zk_jobs, and the function zk_job_runs.
  *
- * The backend lists the job records page by page. It then reads the holders of those jobs of the page
+ * For zk_jobs, the backend lists the job records page by page. It then reads the holders of those jobs of the page
  * whose tick is overdue, or whose latest attempt has not reported its end. It does that in one query if
  * their names fit, because all jobs are overdue when their scheduler has stopped. Only an attempt that has
  * ended without a report needs queries of its own. The result is no snapshot.
@@ -24,8 +24,10 @@
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
 
+#include "backend/args.h"
 #include "backend/functions.h"
 #include "backend/inquire.h"
+#include "backend/job/history.h"
 #include "backend/job/rules/status.h"
 #include "backend/job/schedule.h"
 #include "backend/job/store.h"
@@ -51,6 +53,7 @@ typedef struct Job
 } Job;
 
 ZKL_SQL_FUNCTION(zkl_jobs_view);
+ZKL_SQL_FUNCTION(zkl_job_runs);
 
 /*
  * Shows an attempt that has ended without a report as failed. A successful attempt reports before
@@ -274,5 +277,55 @@ zkl_jobs_view(PG_FUNCTION_ARGS)
 	} while (question.cursor[0] != '\0');
 	MemoryContextSwitchTo(outer);
 	MemoryContextDelete(page_context);
+	return (Datum) 0;
+}
+
+/* Adds a row to the result of zk_job_runs. */
+static void
+put_run(FunctionCallInfo fcinfo, const ZklRun *run)
+{
+	ZklRow		row = {.n = 0};
+
+	zkl_row_put_instant(&row, run->tick);
+	zkl_row_put_text(&row, run->caller);
+	zkl_row_put_instant(&row, run->started_at);
+	put_duration(&row, run->duration);
+	zkl_row_put_text(&row, zkl_run_outcomes[run->outcome]);
+	if (run->rows != ZKL_NO_ROWS)
+		zkl_row_put_int(&row, run->rows);
+	else
+		zkl_row_put_null(&row);
+	zkl_row_put_text(&row, run->error);
+	zkl_row_finish(fcinfo, &row);
+}
+
+/*
+ * zk_job_runs(name text) returns setof record
+ *
+ * The notes are read after the job record, so their entry for an attempt is at least as new as the record's.
+ */
+Datum
+zkl_job_runs(PG_FUNCTION_ARGS)
+{
+	char		name[ZKL_NAME_MAX + 1];
+	ZklStore	store;
+	ZklRuns		runs = {.n = 0};
+	ZklRun		latest;
+
+	zkl_require_preload();
+	zkl_require_argument(fcinfo, 0, "name");
+	zkl_check_shown_name(text_to_cstring(PG_GETARG_TEXT_PP(0)), name);
+	InitMaterializedSRF(fcinfo, 0);
+
+	zkl_store_init(&store, name, ZKL_STORE_REQUIRED);
+	zkl_store_read(&store);
+	check_attempt(&store);
+	if (!zkl_record_is_scheduled(&store.record))
+		return (Datum) 0;
+	zkl_history_read(name, &runs);
+	latest = zkl_run_from_record(&store.record);
+	zkl_runs_add(&runs, &latest);
+	for (int i = 0; i < runs.n; i++)
+		put_run(fcinfo, &runs.list[i]);
 	return (Datum) 0;
 }

@@ -24,7 +24,7 @@ my %level = (
 	monitor => [
 		qw(zk_locks zk_session zk_lock_stats zk_lock_stats_total zk_lock_queue zk_lock_chain zk_waits zk_cluster_locks zk_cluster_jobs
 		  SELECT:zk_locks SELECT:zk_session SELECT:zk_lock_stats SELECT:zk_lock_blockers SELECT:zk_fence_remote zk_jobs SELECT:zk_jobs
-		  zk_cluster_servers zk_check)],
+		  zk_cluster_servers zk_check zk_job_runs)],
 	operate => [
 		qw(zk_lock_break zk_tick_reset zk_fence_reset zk_fence_once_reset zk_stats_reset SELECT:zk_fence
 		  zk_job_schedule zk_job_unschedule zk_job_pause zk_job_resume zk_job_skip zk_job_add_tick zk_job_set_retry)]);

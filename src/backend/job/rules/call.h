@@ -13,6 +13,7 @@
 #ifndef ZKL_CALL_H
 #define ZKL_CALL_H
 
+#include "backend/job/rules/runs.h"
 #include "backend/job/rules/status.h"
 
 /* How the job record and the progress relate when they are read. */
@@ -70,6 +71,8 @@ typedef struct ZklCall
 	int64_t		lacked;			/* a finished tick that the target lacks */
 	bool		unmarked;		/* it lacks one, and shows no progress */
 	int64_t		limited;		/* a tick that max_attempts has skipped */
+	ZklRun		predecessor;	/* if started: the attempt before, unless it
+								 * has reported */
 } ZklCall;
 
 extern void zkl_call_init(ZklCall *call, ZklShowInstant show);

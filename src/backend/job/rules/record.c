@@ -23,9 +23,6 @@
 #include "common/nodedata.h"
 #include "common/utf8.h"
 
-/* Instants are stored in microseconds since 1970, as in the tick record. */
-#define EPOCH		(10957 * ZKL_CALENDAR_DAY)
-
 /* They cover the calendar in every zone. */
 #define MIN_INSTANT	(ZKL_CALENDAR_BEGIN - 2 * ZKL_CALENDAR_DAY)
 #define MAX_INSTANT	(ZKL_CALENDAR_END + 2 * ZKL_CALENDAR_DAY)
@@ -160,6 +157,18 @@ put_character(char **at, const char *end, uint32_t c, bool escape)
 	return true;
 }
 
+void
+zkl_record_copy_text(char *to, size_t size, const char *text)
+{
+	const char *end = to + size - 1;
+	size_t		used;
+
+	for (size_t left = strlen(text); left > 0; text += used, left -= used)
+		if (!put_character(&to, end, zkl_utf8_decode(text, left, &used), false))
+			break;
+	*to = '\0';
+}
+
 /* Writes a JSON string whose content has at most "room" bytes. */
 static void
 format_text(char *json, const char *text, size_t room)
@@ -210,7 +219,7 @@ format_value(char json[ZKL_RECORD_SIZE], const ZklRecord *record, const Key *key
 	else if (key->type == TYPE_NUMBER && *number > 0)
 		snprintf(json, ZKL_RECORD_SIZE, "%" PRId64, *number < key->limit ? *number : key->limit);
 	else if (key->type == TYPE_INSTANT && *number >= MIN_INSTANT && *number <= MAX_INSTANT)
-		snprintf(json, ZKL_RECORD_SIZE, "%" PRId64, *number + EPOCH);
+		snprintf(json, ZKL_RECORD_SIZE, "%" PRId64, *number + ZKL_RECORD_EPOCH);
 	else if (key->type == TYPE_TURNS && record->turns.n > 0)
 		format_turns(json, &record->turns);
 	else if (has_attempt_value(record, key->type))
@@ -273,14 +282,23 @@ parse_text(const char *json, char *text, size_t size)
 }
 
 /* Accepts only the digits that format_value() writes, which excludes an overflow. */
-static bool
-parse_number(const char *json, int64_t low, int64_t high, int64_t *number)
+bool
+zkl_record_parse_number(const char *json, int64_t low, int64_t high, int64_t *number)
 {
 	char		again[24];
 
 	*number = strtoll(json, NULL, 10);
 	snprintf(again, sizeof(again), "%" PRId64, *number);
 	return strcmp(json, again) == 0 && *number >= low && *number <= high;
+}
+
+bool
+zkl_record_parse_instant(const char *text, int64_t *instant)
+{
+	if (!zkl_record_parse_number(text, MIN_INSTANT + ZKL_RECORD_EPOCH, MAX_INSTANT + ZKL_RECORD_EPOCH, instant))
+		return false;
+	*instant -= ZKL_RECORD_EPOCH;
+	return true;
 }
 
 static bool
@@ -329,7 +347,8 @@ parse_attempt_value(const char *json, const Key *key, int64_t *token, int64_t *v
 	if (colon == NULL)
 		return false;
 	*colon = '\0';
-	return parse_number(text, 1, INT64_MAX, token) && parse_number(colon + 1, 0, key->limit, value);
+	return zkl_record_parse_number(text, 1, INT64_MAX, token) &&
+		zkl_record_parse_number(colon + 1, 0, key->limit, value);
 }
 
 static bool
@@ -347,12 +366,9 @@ parse_value(const char *json, Reading *reading, const Key *key)
 			*(bool *) value = strcmp(json, "true") == 0;
 			return *(bool *) value || strcmp(json, "false") == 0;
 		case TYPE_NUMBER:
-			return parse_number(json, 0, key->limit, value);
+			return zkl_record_parse_number(json, 0, key->limit, value);
 		case TYPE_INSTANT:
-			if (!parse_number(json, MIN_INSTANT + EPOCH, MAX_INSTANT + EPOCH, value))
-				return false;
-			*(int64_t *) value -= EPOCH;
-			return true;
+			return zkl_record_parse_instant(json, value);
 		case TYPE_TURNS:
 			return parse_turns(json, value);
 		case TYPE_LIMIT:

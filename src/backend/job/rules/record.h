@@ -101,6 +101,9 @@
 /* Keys of later releases are kept up to this total length. */
 #define ZKL_RECORD_UNKNOWN	80
 
+/* Instants are stored in microseconds since 1970, as in the tick record. Add this to get that form. */
+#define ZKL_RECORD_EPOCH	(10957 * ZKL_CALENDAR_DAY)
+
 /* The count of an attempt in which nothing has counted. */
 #define ZKL_NO_ROWS			(-1)
 
@@ -197,5 +200,12 @@ extern size_t zkl_record_write(const ZklRecord *record, char buf[ZKL_RECORD_SIZE
  * or if a known key has an invalid value. A schedule that is returned can be parsed.
  */
 extern bool zkl_record_read(const char *bytes, size_t len, ZklRecord *record);
+
+/* For the history, which stores its values in the same way. These two return false for an invalid text. */
+extern bool zkl_record_parse_number(const char *json, int64_t low, int64_t high, int64_t *number);
+extern bool zkl_record_parse_instant(const char *text, int64_t *instant);
+
+/* Copies the whole characters that fit. Control characters become spaces, and invalid bytes "?". */
+extern void zkl_record_copy_text(char *to, size_t size, const char *text);
 
 #endif							/* ZKL_RECORD_H */

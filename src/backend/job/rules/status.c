@@ -45,12 +45,11 @@ set_error(ZklRecord *record, const char *text)
 }
 
 /*
- * Does the progress show that the latest attempt has finished its work? In mode "no retry" it cannot,
- * because a tick is recorded before its work. A tick before first_at, or up to the floor, may have
- * started in that mode too.
+ * In mode "no retry" the progress proves nothing, because a tick is recorded before its work. A tick before
+ * first_at, or up to the floor, may have started in that mode too.
  */
-static bool
-attempt_is_proven_done(const ZklRecord *record)
+bool
+zkl_status_is_proven_done(const ZklRecord *record)
 {
 	return record->mode != ZKL_JOB_NO_RETRY && record->token != 0 && record->tick <= record->last_tick &&
 		record->tick > record->floor && (record->tick >= record->first_at || record->tick == record->added);
@@ -267,7 +266,7 @@ zkl_status_correct(ZklRecord *record, int64_t last_tick, uint32_t caller, int64_
 	set_last_tick(record, last_tick);
 	if (last_tick > record->floor)
 		record->floor = ZKL_CALENDAR_NONE;
-	if ((record->unreported || record->failures > 0) && attempt_is_proven_done(record) && !has_other_owner(record, caller, now))
+	if ((record->unreported || record->failures > 0) && zkl_status_is_proven_done(record) && !has_other_owner(record, caller, now))
 		note_success(record, caller, now);
 	zkl_status_settle_added(record);
 }

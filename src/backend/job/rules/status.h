@@ -56,6 +56,9 @@ typedef struct ZklJobState
 	bool		stalled;		/* a tick is overdue, and could start */
 } ZklJobState;
 
+/* Does the progress show that the latest attempt has finished its work? */
+extern bool zkl_status_is_proven_done(const ZklRecord *record);
+
 /* Counts an unreported attempt as failed. The caller knows that its lock is gone. */
 extern void zkl_status_abandon(ZklRecord *record);
 

@@ -1,0 +1,139 @@
+/*-------------------------------------------------------------------------
+ *
+ * history.c
+ *	  Read and write the history of a job at the coordinator.
+ *
+ * The history consists of two notes, of the kinds ZKL_NOTE_SUCCESSES and ZKL_NOTE_FAILURES; see coordinator.h.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "miscadmin.h"
+
+#include "backend/inquire.h"
+#include "backend/job/history.h"
+#include "backend/job/store.h"
+#include "backend/messages.h"
+#include "common/errors.h"
+#include "common/settings.h"
+
+/* How long all queries of one change may take. */
+#define ADD_TIMEOUT		ZKL_MS(500)
+#define REMOVE_TIMEOUT	ZKL_MS(10000)
+
+StaticAssertDecl(ZKL_RUNS_SIZE == ZKL_NOTE_SIZE, "a history must fill a note");
+
+/* Makes a query, and stores the answer's note in "note". Returns REFUSED if there is no answer in time. */
+static ZklAnswerResult
+query(const ZklQuestion *question, ZklTime until, ZklNote *note)
+{
+	ZklDesk    *answer = zkl_inquire_briefly(question, until, zkl_now());
+	ZklAnswerResult result;
+
+	if (answer == NULL)
+		return ZKL_ANSWER_REFUSED;
+	result = answer->result;
+	*note = answer->note;
+	pfree(answer);
+	return result;
+}
+
+/* Adds an entry to the note's data. Returns false if that changes nothing. */
+static bool
+add_entry(ZklNote *note, const ZklRun *run)
+{
+	ZklRuns		runs = {.n = 0};
+	ZklNote		old = *note;
+
+	zkl_runs_read(&runs, old.data, old.len);
+	zkl_runs_add(&runs, run);
+	note->len = (int) zkl_runs_write(&runs, note->data);
+	return note->len != old.len || memcmp(note->data, old.data, old.len) != 0;
+}
+
+/*
+ * Adds an entry to a note, or removes the note if "run" is NULL. Returns false if that is not confirmed in time.
+ * A write whose reply is lost conflicts with itself, and the next pass then finds nothing to change.
+ */
+static bool
+change_note(const char *job, ZklNoteKind kind, const ZklRun *run, ZklTime until)
+{
+	ZklAnswerResult result;
+
+	do
+	{
+		ZklQuestion read = {.kind = ZKL_QUESTION_READ_NOTE, .note.kind = kind};
+		ZklQuestion write = {.kind = ZKL_QUESTION_WRITE_NOTE, .reports_work = true};
+		ZklNote		written;
+
+		strlcpy(read.name, job, sizeof(read.name));
+		strlcpy(write.name, job, sizeof(write.name));
+		if (query(&read, until, &write.note) != ZKL_ANSWER_OK)
+			return false;
+		if (run == NULL && write.note.version == 0)
+			return true;
+		if (run == NULL)
+			write.note.len = 0;
+		else if (!add_entry(&write.note, run))
+			return true;
+		result = query(&write, until, &written);
+	} while (result == ZKL_ANSWER_CHANGED);
+	return result == ZKL_ANSWER_OK;
+}
+
+void
+zkl_history_add(const char *job, const ZklRun *run)
+{
+	ZklNoteKind kind = zkl_run_is_failure(run) ? ZKL_NOTE_FAILURES : ZKL_NOTE_SUCCESSES;
+
+	if (!zkl_job_history)
+		return;
+	HOLD_INTERRUPTS();
+	(void) change_note(job, kind, run, zkl_now() + ADD_TIMEOUT);
+	RESUME_INTERRUPTS();
+}
+
+/* One request is enough, because the caller's read has brought the coordinator's node up to date. */
+static void
+read_note(const char *job, ZklNoteKind kind, ZklRuns *runs)
+{
+	ZklQuestion question = {.kind = ZKL_QUESTION_READ_NOTE, .note.kind = kind, .may_be_stale = true};
+	ZklDesk    *answer;
+
+	strlcpy(question.name, job, sizeof(question.name));
+	answer = zkl_inquire(&question, true, ZKL_STORE_TIMEOUT_MS);
+	if (answer->result != ZKL_ANSWER_OK)
+		ereport(ERROR,
+				(errcode(answer->result == ZKL_ANSWER_DENIED ? ERRCODE_INSUFFICIENT_PRIVILEGE :
+						 ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
+				 errmsg("%s rejected a request for the history of job \"%s\"", zkl_coordinator_name(),
+						zkl_text_for_message(job)),
+				 errdetail("%s", zkl_text_for_message(answer->text))));
+	zkl_runs_read(runs, answer->note.data, answer->note.len);
+	pfree(answer);
+}
+
+void
+zkl_history_read(const char *job, ZklRuns *runs)
+{
+	read_note(job, ZKL_NOTE_SUCCESSES, runs);
+	read_note(job, ZKL_NOTE_FAILURES, runs);
+}
+
+void
+zkl_history_remove(const char *job)
+{
+	ZklTime		until = zkl_now() + REMOVE_TIMEOUT;
+	bool		removed = change_note(job, ZKL_NOTE_SUCCESSES, NULL, until);
+
+	removed &= change_note(job, ZKL_NOTE_FAILURES, NULL, until);
+	CHECK_FOR_INTERRUPTS();
+	if (!removed)
+		ereport(WARNING,
+				(errcode(ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
+				 errmsg("could not remove the history of job \"%s\"", zkl_text_for_message(job)),
+				 errhint("Call zk_job_unschedule again when %s answers, and permits the removal.", zkl_coordinator_name())));
+}

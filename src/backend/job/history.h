@@ -1,0 +1,29 @@
+/*-------------------------------------------------------------------------
+ *
+ * history.h
+ *	  Read and write the history of a job at the coordinator; rules/runs.h describes it.
+ *
+ * The name of a job is UTF-8.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_HISTORY_H
+#define ZKL_HISTORY_H
+
+#include "backend/job/rules/runs.h"
+
+/*
+ * Stores an entry, unless zklock.job_history is off or the coordinator needs more than 500 ms. Raises no
+ * error, and reads no catalog. A pending cancel ends the wait, and stays pending.
+ */
+extern void zkl_history_add(const char *job, const ZklRun *run);
+
+/* Adds the stored entries to "runs". The caller must have just read the current job record. */
+extern void zkl_history_read(const char *job, ZklRuns *runs);
+
+/* Removes both notes. Raises a WARNING if the coordinator does not confirm that. */
+extern void zkl_history_remove(const char *job);
+
+#endif							/* ZKL_HISTORY_H */

@@ -1,0 +1,241 @@
+/*-------------------------------------------------------------------------
+ *
+ * test_job_runs.c
+ *	  The history of a job, its running count, and the stop of a batch at its deadline.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "backend/job/rules/deadline.h"
+#include "backend/job/rules/runs.h"
+#include "backend/job/rules/status.h"
+#include "check.h"
+
+/* 2026-01-01, and a token of ZooKeeper, so that the entries have their usual length. */
+#define NOW		(9497 * ZKL_CALENDAR_DAY)
+#define TOKEN	INT64_C(4294967296)
+
+typedef struct Note
+{
+	char		data[ZKL_RUNS_SIZE];
+	size_t		len;
+} Note;
+
+/* Returns the attempt with this number. A lost one has no duration. */
+static ZklRun
+attempt(int number, int day, ZklRunOutcome outcome, const char *error)
+{
+	ZklRun		run = {.token = TOKEN + number, .tick = NOW + day * ZKL_CALENDAR_DAY, .rows = 25000, .outcome = outcome};
+
+	run.started_at = run.tick + number;
+	run.duration = outcome == ZKL_RUN_LOST ? 0 : 90 * ZKL_CALENDAR_SECOND;
+	zkl_run_set_texts(&run, "db1.example.com:5432", error);
+	return run;
+}
+
+static ZklRuns
+entries_of(const char *bytes, size_t len)
+{
+	ZklRuns		runs = {.n = 0};
+
+	zkl_runs_read(&runs, bytes, len);
+	return runs;
+}
+
+/* Changes the note as a writer does. */
+static void
+store(Note *note, ZklRun run)
+{
+	ZklRuns		runs = entries_of(note->data, note->len);
+
+	zkl_runs_add(&runs, &run);
+	note->len = zkl_runs_write(&runs, note->data);
+}
+
+/* Returns the numbers and outcomes of the note's attempts. */
+static const char *
+summary(const Note *note)
+{
+	static char text[ZKL_RUNS_SIZE];
+	ZklRuns		runs = entries_of(note->data, note->len);
+	int			len = 0;
+
+	text[0] = '\0';
+	for (int i = 0; i < runs.n; i++)
+		len += snprintf(text + len, sizeof(text) - len, "%s%d %s", i > 0 ? ", " : "",
+						(int) (runs.list[i].token - TOKEN), zkl_run_outcomes[runs.list[i].outcome]);
+	return text;
+}
+
+static void
+test_format(void)
+{
+	static const char released[] =
+		"9\t946684800000001\t946684800000002\t3\tfailed\t4\ta\t22012: \"x\"\n"
+		"8\t946684800000001\t946684800000001\t0\tlost\t-1\tb\t\n";
+	static const char later[] = "7\t1\t2\t3\tpostponed\t4\ta\t\n6\t1\t2\t3\tdone\t4\ta\t\x1b[0m\xff\tmore\n";
+	static const char *const invalid[] = {
+		"", "\n", "{}\n", "1\t1\t2\t3\tdone\t4\ta\n", "1\t1\t2\t3\tdone\t4\ta\tcut", "0\t1\t2\t3\tdone\t4\ta\t\n",
+		"1\t9000000000000000000\t2\t3\tdone\t4\ta\t\n", "1\t1\t\t3\tdone\t4\ta\t\n", "1\t1\t2\t-3\tdone\t4\ta\t\n",
+		"1\t1\t2\t3\trunning\t4\ta\t\n", "1\t1\t2\t3\tdone\t-2\ta\t\n", "1\t1\t2\t3\tdone\t9223372036854775808\ta\t\n"
+	};
+	char		text[ZKL_RUNS_SIZE] = {0};
+	ZklRuns		runs = entries_of(released, strlen(released));
+	const ZklRun *run = &runs.list[0];
+	Note		note = {.data = "\xff\n\0{", .len = 4};
+
+	CHECK(runs.n == 2 && run->token == 9 && run->tick == 1 && run->started_at == 2 && run->duration == 3 &&
+		  run->outcome == ZKL_RUN_FAILED && run->rows == 4 && strcmp(run->caller, "a") == 0 &&
+		  strcmp(run->error, "22012: \"x\"") == 0 && run[1].rows == ZKL_NO_ROWS, "the fields of version 1.8 are read");
+	(void) zkl_runs_write(&runs, text);
+	CHECK_STR(text, released, "they are written in the same form");
+
+	runs = entries_of(later, strlen(later));
+	CHECK(runs.n == 1 && run->token == 6, "an unknown outcome hides only its entry, and an extra field nothing");
+	CHECK_STR(run->error, " [0m?", "a stored text is cleaned");
+	for (size_t i = 0; i < sizeof(invalid) / sizeof(*invalid); i++)
+		CHECK(entries_of(invalid[i], strlen(invalid[i])).n == 0, "invalid entry %zu is ignored", i);
+	store(&note, attempt(1, 0, ZKL_RUN_FAILED, "a\tb\n2\t1\t2\t3\tdone\t4\ta\t\n"));
+	CHECK_STR(summary(&note), "1 failed", "a writer replaces an unreadable note, and an error adds no entry");
+}
+
+static void
+test_bounds(void)
+{
+	char		euros[ZKL_RUNS_SIZE] = {0};
+	Note		note = {.len = 0};
+	ZklRuns		runs;
+
+	for (int i = 1; i <= 100; i++)
+		store(&note, attempt(i, i, ZKL_RUN_DONE, ""));
+	runs = entries_of(note.data, note.len);
+	CHECK(runs.n >= 10 && runs.list[0].token == TOKEN + 100 && runs.list[runs.n - 1].token == TOKEN + 101 - runs.n,
+		  "a note has the latest %d successes", runs.n);
+
+	for (size_t i = 0; i + 3 < sizeof(euros); i += 3)
+		snprintf(euros + i, 4, "\xe2\x82\xac");
+	note.len = 0;
+	for (int i = 0; i < 3; i++)
+	{
+		ZklRun		run = {.token = INT64_MAX - i, .duration = ZKL_DURATION_MAX, .rows = INT64_MAX};
+
+		run.tick = run.started_at = ZKL_CALENDAR_END - i;
+		run.outcome = ZKL_RUN_STOPPED;
+		zkl_run_set_texts(&run, euros, euros);
+		store(&note, run);
+	}
+	runs = entries_of(note.data, note.len);
+	CHECK_INT(runs.n, 2, "two of the longest entries fit");
+	CHECK(strlen(runs.list[1].caller) == 63 && strlen(runs.list[1].error) == 198, "texts are cut between characters");
+
+	note.len = 0;
+	for (int i = 10; note.len + 32 < sizeof(note.data); i++)
+		note.len += (size_t) snprintf(note.data + note.len, 32, "%d\t1\t1\t1\tdone\t1\t\t\n", i);
+	CHECK_INT(entries_of(note.data, note.len).n, ZKL_RUNS_PER_NOTE, "a note of tiny entries is read up to the limit");
+}
+
+static void
+test_order(void)
+{
+	Note		note = {.len = 0};
+
+	for (int i = 1; i <= 30; i++)
+		store(&note, attempt(i, 0, i % 2 == 0 ? ZKL_RUN_LOST : ZKL_RUN_FAILED, "22012: division by zero"));
+	CHECK_STR(summary(&note), "30 lost, 1 failed", "a tick keeps its first and its latest failure");
+	store(&note, attempt(31, 1, ZKL_RUN_FAILED, ""));
+	CHECK_STR(summary(&note), "31 failed, 30 lost, 1 failed", "the next tick has its own");
+	store(&note, attempt(20, 0, ZKL_RUN_FAILED, ""));
+	store(&note, attempt(31, 1, ZKL_RUN_FAILED, ""));
+	CHECK_STR(summary(&note), "31 failed, 30 lost, 1 failed", "a late or repeated write changes no other entry");
+	store(&note, attempt(30, 0, ZKL_RUN_FAILED, ""));
+	CHECK_STR(summary(&note), "31 failed, 30 failed, 1 failed", "a report replaces a copy");
+	store(&note, attempt(30, 0, ZKL_RUN_LOST, ""));
+	CHECK_STR(summary(&note), "31 failed, 30 failed, 1 failed", "a copy does not replace a report");
+
+	note.len = 0;
+	for (int i = 1; i <= 3; i++)
+		store(&note, attempt(i, 0, ZKL_RUN_DONE, ""));
+	CHECK_STR(summary(&note), "3 done, 2 done, 1 done", "a tick that was reset keeps each success");
+}
+
+/* Returns the record after a write and a read. */
+static ZklRecord
+stored(const ZklRecord *record)
+{
+	char		text[ZKL_RECORD_SIZE];
+	ZklRecord	again;
+
+	(void) zkl_record_read(text, zkl_record_write(record, text), &again);
+	return again;
+}
+
+static void
+test_record(void)
+{
+	static const char scheduled[] = "{\"mode\":\"retry\",\"schedule\":\"@daily\",\"zone\":\"UTC\"}";
+	static const char carried[] = "{\"mode\":\"retry\",\"token\":8,\"rows\":\"7:500\"}";
+	ZklTurnCall call = {.tick = NOW, .now = NOW + 1, .closes_at = ZKL_CALENDAR_NEVER};
+	ZklReport	report = {.ending = ZKL_ENDING_DONE, .token = 8, .duration = 1};
+	ZklRecord	record;
+	ZklRun		run;
+
+	CHECK(zkl_record_read(carried, strlen(carried), &record) && record.rows == ZKL_NO_ROWS,
+		  "a count that an older server has carried into its attempt is ignored");
+	CHECK(zkl_run_from_record(&record).token == 0, "an attempt without a tick has no entry");
+	(void) zkl_record_read(scheduled, strlen(scheduled), &record);
+	CHECK(zkl_run_from_record(&record).token == 0, "nor has a new job");
+
+	zkl_status_start(&record, &call, "a", 7);
+	zkl_status_count(&record, 7, 0);
+	CHECK_INT(stored(&record).rows, 0, "a count of zero is stored");
+	zkl_status_count(&record, 7, 500);
+	zkl_status_count(&record, 6, 9);
+	record = stored(&record);
+	run = zkl_run_from_record(&record);
+	CHECK(run.token == 7 && run.outcome == ZKL_RUN_RUNNING && run.rows == 500, "a running attempt has only its own count");
+	zkl_status_abandon(&record);
+	run = zkl_run_from_record(&record);
+	CHECK(run.outcome == ZKL_RUN_LOST && run.rows == 500, "it keeps the count when it is lost");
+	zkl_status_correct(&record, NOW, 0, NOW + 2);
+	CHECK(zkl_run_from_record(&record).outcome == ZKL_RUN_DONE, "the progress can prove it done");
+	record.mode = ZKL_JOB_NO_RETRY;
+	CHECK(zkl_run_from_record(&record).outcome == ZKL_RUN_LOST, "but not in mode \"no retry\"");
+
+	zkl_status_start(&record, &call, "b", 8);
+	CHECK_INT(stored(&record).rows, ZKL_NO_ROWS, "the next attempt begins without a count");
+	zkl_status_report(&record, &report);
+	CHECK(zkl_run_from_record(&record).token == 0, "an attempt that has reported writes its own entry");
+}
+
+static void
+test_deadline(void)
+{
+	ZklDeadline deadline = {.at = ZKL_NO_DEADLINE};
+
+	CHECK_INT(zkl_deadline_time_left(&deadline, NOW), INT64_MAX, "no deadline");
+	deadline.at = INT64_MIN;
+	CHECK_INT(zkl_deadline_time_left(&deadline, NOW), 0, "-infinity has passed");
+	deadline.at = NOW;
+	CHECK_INT(zkl_deadline_time_left(&deadline, NOW - 5), 5, "the time before a deadline");
+
+	CHECK_INT(zkl_deadline_judge_stop(&deadline, true), ZKL_STOP_NOTHING_DELETED, "a stop without progress fails");
+	deadline.has_deleted = true;
+	CHECK_INT(zkl_deadline_judge_stop(&deadline, true), ZKL_STOP_CLEAN, "after a deleted row it is clean");
+	CHECK_INT(zkl_deadline_judge_stop(&deadline, false), ZKL_STOP_COPY, "but not for a copy");
+	deadline.has_deleted = false;
+	deadline.in_backlog = true;
+	CHECK(zkl_deadline_judge_stop(&deadline, true) == ZKL_STOP_CLEAN && zkl_deadline_judge_stop(&deadline, false) == ZKL_STOP_CLEAN,
+		  "every stop of a missed tick is clean");
+}
+
+int
+main(void)
+{
+	test_format();
+	test_bounds();
+	test_order();
+	test_record();
+	test_deadline();
+	return check_done();
+}
