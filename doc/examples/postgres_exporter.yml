@@ -96,6 +96,22 @@ zklock_job_call:
     - server_name: {usage: LABEL, description: "zklock.server_name"}
     - age_seconds: {usage: GAUGE, description: "Time since this server's latest call; since 1970 if it has made none since its start"}
 
+# The latest attempt of each job that has ended. It takes three queries to the coordinator for each job,
+# so the exporter keeps the result for five minutes. All servers report the same; one is enough.
+zklock_job_run:
+  query: |
+    SELECT name, outcome, extract(epoch FROM started_at) AS start_time_seconds,
+           extract(epoch FROM duration) AS duration_seconds, rows_done
+    FROM zk_jobs, LATERAL (SELECT * FROM zk_job_runs(name) WHERE outcome <> 'running' LIMIT 1) run
+    WHERE state IS NOT NULL AND last_started_at IS NOT NULL
+  metrics:
+    - name: {usage: LABEL, description: "Name of the job"}
+    - outcome: {usage: LABEL, description: "done, stopped, failed, lost"}
+    - start_time_seconds: {usage: GAUGE, description: "Start of the attempt, since 1970"}
+    - duration_seconds: {usage: GAUGE, description: "Its duration; NaN if it has not reported"}
+    - rows_done: {usage: GAUGE, description: "Its row count; NaN if nothing has counted"}
+  cache_seconds: 300
+
 # The latest error of each job, with or without a stored schedule. Those of paused jobs are expected.
 zklock_job_error:
   query: |

@@ -68,22 +68,24 @@ like(run($block{$_}), $expected{$_} // qr/^$/, "doc/monitoring.md: $_") foreach 
 # YAML of a simple kind: a query is what is indented below "query: |"
 my $exporter = join "\n", map { slurp_file("$doc/examples/postgres_exporter$_.yml") } '', '_target';
 my @queries = $exporter =~ /^(\w+):\n  query: \|\n((?:    .*\n)+)  metrics:\n((?:    - .*\n)+)/mg;
-is(scalar @queries, 9 * 3, 'postgres_exporter: nine queries');
+is(scalar @queries, 10 * 3, 'postgres_exporter: ten queries');
 while (my ($name, $query, $metrics) = splice @queries, 0, 3)
 {
 	my @columns = $metrics =~ /^    - (\w+): \{usage: (?:LABEL|GAUGE|COUNTER), /mg;
 	my $answer = run("SELECT string_agg(key, ' ') FROM (SELECT * FROM ($query) q LIMIT 1) q, json_each(row_to_json(q))");
 	is($answer, "@columns", "postgres_exporter: $name has the columns that it names");
 	is(run($query), 'backup|failing|1', 'postgres_exporter: the state of each stored job') if $name eq 'zklock_job';
+	like(run($query), qr/\Abackup\|failed\|[\d.]+\|[\d.]+\|\z/, 'postgres_exporter: its latest attempt') if $name eq 'zklock_job_run';
 	# an alert on a series that is absent never fires
 	is(run("SELECT state, count FROM ($query) q ORDER BY state"), "held|1\nlapsed|0\nlost|0\nreleasing|0\nwaiting|1", 'postgres_exporter: every state of a lock is there')
 	  if $name eq 'zklock_locks';
 }
 
 my $dashboard = decode_json(slurp_file("$doc/examples/grafana-dashboard.json"));
+is(run($dashboard->{templating}{list}[1]{query}), 'backup', 'Grafana: the choice of jobs');
 foreach my $panel (@{ $dashboard->{panels} })
 {
-	my $sql = $panel->{targets}[0]{rawSql};
+	my $sql = $panel->{targets}[0]{rawSql} =~ s/\$\{job:sqlstring\}/'backup'/r;
 	unlike(run($sql), qr/^(?:failed.*)?$/s, "Grafana: $panel->{title}");
 }
 
