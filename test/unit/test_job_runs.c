@@ -26,8 +26,9 @@ typedef struct Note
 static ZklRun
 attempt(int number, int day, ZklRunOutcome outcome, const char *error)
 {
-	ZklRun		run = {.token = TOKEN + number, .tick = NOW + day * ZKL_CALENDAR_DAY, .rows = 25000, .outcome = outcome};
+	ZklRun		run = {.token = TOKEN + number, .tick = NOW + day * ZKL_CALENDAR_DAY, .rows = 25000};
 
+	run.outcome = outcome;
 	run.started_at = run.tick + number;
 	run.duration = outcome == ZKL_RUN_LOST ? 0 : 90 * ZKL_CALENDAR_SECOND;
 	zkl_run_set_texts(&run, "db1.example.com:5432", error);
@@ -193,7 +194,8 @@ test_record(void)
 	zkl_status_count(&record, 6, 9);
 	record = stored(&record);
 	run = zkl_run_from_record(&record);
-	CHECK(run.token == 7 && run.outcome == ZKL_RUN_RUNNING && run.rows == 500, "a running attempt has only its own count");
+	CHECK(run.token == 7 && run.outcome == ZKL_RUN_RUNNING && run.rows == 500,
+		  "a running attempt has only its own count");
 	zkl_status_abandon(&record);
 	run = zkl_run_from_record(&record);
 	CHECK(run.outcome == ZKL_RUN_LOST && run.rows == 500, "it keeps the count when it is lost");
@@ -225,8 +227,8 @@ test_deadline(void)
 	CHECK_INT(zkl_deadline_judge_stop(&deadline, false), ZKL_STOP_COPY, "but not for a copy");
 	deadline.has_deleted = false;
 	deadline.in_backlog = true;
-	CHECK(zkl_deadline_judge_stop(&deadline, true) == ZKL_STOP_CLEAN && zkl_deadline_judge_stop(&deadline, false) == ZKL_STOP_CLEAN,
-		  "every stop of a missed tick is clean");
+	CHECK(zkl_deadline_judge_stop(&deadline, true) == ZKL_STOP_CLEAN &&
+		  zkl_deadline_judge_stop(&deadline, false) == ZKL_STOP_CLEAN, "every stop of a missed tick is clean");
 }
 
 int

@@ -135,5 +135,6 @@ zkl_history_remove(const char *job)
 		ereport(WARNING,
 				(errcode(ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
 				 errmsg("could not remove the history of job \"%s\"", zkl_text_for_message(job)),
-				 errhint("Call zk_job_unschedule again when %s answers, and permits the removal.", zkl_coordinator_name())));
+				 errhint("Check that %s answers and permits the removal, and call zk_job_unschedule again.",
+						 zkl_coordinator_name())));
 }

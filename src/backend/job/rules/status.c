@@ -266,7 +266,8 @@ zkl_status_correct(ZklRecord *record, int64_t last_tick, uint32_t caller, int64_
 	set_last_tick(record, last_tick);
 	if (last_tick > record->floor)
 		record->floor = ZKL_CALENDAR_NONE;
-	if ((record->unreported || record->failures > 0) && zkl_status_is_proven_done(record) && !has_other_owner(record, caller, now))
+	if ((record->unreported || record->failures > 0) && zkl_status_is_proven_done(record) &&
+		!has_other_owner(record, caller, now))
 		note_success(record, caller, now);
 	zkl_status_settle_added(record);
 }
