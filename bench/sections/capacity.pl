@@ -290,6 +290,9 @@ END
 			. 'for its database too.'),
 		"\n",
 		(map { (wrapped(join ' ', split /\n/, $text{$_}), "\n") } @$products),
+		wrapped('Each scheduled job keeps up to 2 kB of attempts in the coordinator, outside the limit of 10,000 records. On etcd, a tick '
+			. 'adds about 4 kB until compaction, or half of that if `zklock.job_history` is off.'),
+		"\n",
 		wrapped(how_made(sprintf 'Each was measured once, the rates for %d s, on %s.', 2 * $seconds,
 				$most_nodes == 1 ? 'one node' : "$most_nodes nodes")));
 	return;
