@@ -235,8 +235,8 @@ typedef enum ZklQuestionKind
 {
 	/*
 	 * Who holds the lock "name", which the slot "place" waits for? The
-	 * answer's "contenders" is 1 if there was a holder, even if it left
-	 * before its row was read.
+	 * answer's "contenders" is 0 if there was no holder. Otherwise it counts
+	 * the lock's contenders, even if the holder left before its row was read.
 	 */
 	ZKL_QUESTION_HOLDER,
 
