@@ -41,6 +41,7 @@
 #include "backend/batch/destination_steps.h"
 #include "backend/batch/explain.h"
 #include "backend/batch/source_steps.h"
+#include "backend/job/progress.h"
 
 /* Commits the source's transaction if the chunk is done, and otherwise rolls it back. */
 static void
@@ -281,7 +282,10 @@ try_steps(ZklBatch *batch, ZklRows *keys, ZklChunkMode mode, ZklChunkOutcome (*s
 			zkl_side_abort(&batch->destination);
 	}
 	else if (result.outcome != ZKL_CHUNK_ALTERED && mode == ZKL_CHUNK_COMMIT)
+	{
 		add_counts(&batch->counts, &chunk.counts);
+		zkl_progress_count(chunk.counts.done, batch->request->deletes);
+	}
 	MemoryContextSwitchTo(caller);
 	MemoryContextDelete(for_rows);
 	return result;

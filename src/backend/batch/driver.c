@@ -23,6 +23,7 @@
 #include "backend/batch/explain.h"
 #include "backend/batch/prepare.h"
 #include "backend/batch/step_timer.h"
+#include "backend/job/progress.h"
 #include "common/clock.h"
 
 #define PROGRESS_PERIOD		ZKL_MS(10000)
@@ -119,8 +120,17 @@ run_next_chunk(ZklBatch *batch, ZklRows keys)
 	return settled;
 }
 
-/* Processes all listed keys. */
+/* Sleeps for chunk_delay, but not beyond the job's deadline. */
 static void
+wait_for_next_chunk(const ZklBatch *batch)
+{
+	int64		time_left = zkl_progress_time_left();
+
+	zkl_step_sleep(Min(batch->request->chunk_delay, time_left));
+}
+
+/* Processes the listed keys. Returns false if the job's deadline has left some. */
+static bool
 run_chunks(ZklBatch *batch)
 {
 	MemoryContext for_keys = AllocSetContextCreate(batch->context, "zklock batch keys", ALLOCSET_DEFAULT_SIZES);
@@ -147,7 +157,9 @@ run_chunks(ZklBatch *batch)
 			next_report = zkl_now() + PROGRESS_PERIOD;
 		}
 		if (!is_first)
-			zkl_step_sleep(batch->request->chunk_delay);
+			wait_for_next_chunk(batch);
+		if (zkl_progress_time_left() == 0)
+			break;
 
 		count = run_next_chunk(batch, keys);
 		keys.values += count;
@@ -155,12 +167,17 @@ run_chunks(ZklBatch *batch)
 		MemoryContextReset(for_chunk);
 	}
 	MemoryContextSwitchTo(batch->context);
+	return keys.nrows == 0;
 }
 
-/* The whole call, without the handling of errors. */
-static void
+/* Does the work of zkl_batch_run(), without the handling of errors. */
+static bool
 run_batch(ZklBatch *batch)
 {
+	bool		is_complete = true;
+
+	if (!batch->request->dry_run && zkl_progress_time_left() == 0)
+		return false;
 	zkl_step_begin();
 	zkl_batch_connect(batch);
 	zkl_batch_describe(batch);
@@ -175,9 +192,10 @@ run_batch(ZklBatch *batch)
 	if (batch->request->dry_run)
 		zkl_dry_run_chunk(batch);
 	else
-		run_chunks(batch);
+		is_complete = run_chunks(batch);
 	zkl_refuse_blocked_end(batch);
 	zkl_explain_result(batch);
+	return is_complete;
 }
 
 /* Frees what would outlast the call. Returns true if the step timer has canceled the batch. */
@@ -228,12 +246,13 @@ fail(ZklBatch *batch, bool exits)
 	ReThrowError(error);
 }
 
-void
+bool
 zkl_batch_run(const ZklBatchRequest *request)
 {
 	ZklBatch   *batch = zkl_batch_create(request);
 	ErrorContextCallback context = {.previous = error_context_stack, .callback = cancel_context};
 	bool		exits = ExitOnAnyError;
+	volatile bool is_complete = false;
 
 	zkl_side_at_fault = NULL;
 	error_context_stack = &context;
@@ -241,7 +260,7 @@ zkl_batch_run(const ZklBatchRequest *request)
 	ExitOnAnyError = false;
 	PG_TRY();
 	{
-		run_batch(batch);
+		is_complete = run_batch(batch);
 	}
 	PG_CATCH();
 	{
@@ -251,4 +270,5 @@ zkl_batch_run(const ZklBatchRequest *request)
 	ExitOnAnyError = exits;
 	(void) clean_up(batch);
 	error_context_stack = context.previous;
+	return is_complete;
 }

@@ -14,8 +14,9 @@
 
 /*
  * Runs the batch, and reports its result in a NOTICE. Needs a nonatomic SPI connection, and a transaction
- * that has no snapshot yet. Leaves no connection or file open, also after an error.
+ * that has no snapshot yet. Leaves no connection or file open, also after an error. Returns false if the
+ * deadline of the job has stopped the batch.
  */
-extern void zkl_batch_run(const ZklBatchRequest *request);
+extern bool zkl_batch_run(const ZklBatchRequest *request);
 
 #endif							/* ZKL_BATCH_DRIVER_H */

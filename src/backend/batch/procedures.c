@@ -24,6 +24,7 @@
 #include "backend/batch/link.h"
 #include "backend/functions.h"
 #include "backend/guard/guard.h"
+#include "backend/job/progress.h"
 #include "backend/lock/procedure.h"
 #include "backend/preconditions.h"
 
@@ -297,6 +298,7 @@ call(FunctionCallInfo fcinfo, const char *procedure, const Options *options, Zkl
 		request->resource = NULL;
 	else
 		choose_token(request, procedure);
+	zkl_progress_begin_batch(procedure, request->dry_run);
 
 	(void) SPI_connect_ext(SPI_OPT_NONATOMIC);
 	if (request->source != NULL)
@@ -304,7 +306,8 @@ call(FunctionCallInfo fcinfo, const char *procedure, const Options *options, Zkl
 	if (request->destination != NULL)
 		zkl_link_check(request->destination);
 	zkl_procedure_commit_as_caller(procedure);
-	zkl_batch_run(request);
+	if (!zkl_batch_run(request))
+		zkl_progress_stop_batch(procedure, request->deletes);
 	(void) SPI_finish();
 	PG_RETURN_VOID();
 }

@@ -20,7 +20,7 @@
 
 /*
  * Notes a batch or a dry run. Under a deadline, this raises 0A000 for a batch that is not a statement of the
- * command itself. The batch must call it outside any query of its own.
+ * command itself. The batch must call it outside its own queries.
  */
 extern void zkl_progress_begin_batch(const char *procedure, bool dry_run);
 
