@@ -43,20 +43,28 @@ test_format(void)
 		"\"failed\":13,\"error_at\":946684800000014,\"turns\":\"e70c2de52e40c292c4\",\"until\":946684800000015,"
 		"\"busy\":946684800000016,\"error\":\"a: \\\"x\\\"\"}";
 	static const char *const invalid[] = {
-		"", "x", "[]", "{}", "{\"mode\":\"later\"}", "{\"mode\":1}", "{\"mode\":\"retry\"} x", "{\"mode\":\"retry\",\"mode\":\"retry\"}",
-		"{\"mode\":\"retry\",\"token\":-1}", "{\"mode\":\"retry\",\"token\":1.5}", "{\"mode\":\"retry\",\"token\":9223372036854775808}",
-		"{\"mode\":\"retry\",\"last\":9000000000000000000}", "{\"mode\":\"retry\",\"open\":true}", "{\"mode\":\"retry\",\"paused\":true}",
+		"", "x", "[]", "{}", "{\"mode\":\"later\"}", "{\"mode\":1}", "{\"mode\":\"retry\"} x",
+		"{\"mode\":\"retry\",\"mode\":\"retry\"}",
+		"{\"mode\":\"retry\",\"token\":-1}", "{\"mode\":\"retry\",\"token\":1.5}",
+		"{\"mode\":\"retry\",\"token\":9223372036854775808}",
+		"{\"mode\":\"retry\",\"last\":9000000000000000000}", "{\"mode\":\"retry\",\"open\":true}",
+		"{\"mode\":\"retry\",\"paused\":true}",
 		"{\"mode\":\"retry\",\"schedule\":\"@daily\"}", "{\"mode\":\"retry\",\"schedule\":\"x\",\"zone\":\"UTC\"}",
-		"{\"mode\":\"retry\",\"turns\":\"0000000\"}", "{\"mode\":\"retry\",\"turns\":\"000000003\"}", "{\"mode\":\"retry\",\"caller\":\"\xff\"}"
+		"{\"mode\":\"retry\",\"turns\":\"0000000\"}", "{\"mode\":\"retry\",\"turns\":\"000000003\"}",
+		"{\"mode\":\"retry\",\"caller\":\"\xff\"}"
 	};
 	ZklRecord	r;
 
-	CHECK(read_text(released, &r) && r.mode == ZKL_JOB_TARGET && r.max_delay == 3 && r.timeout == 4 && r.first_at == 5 &&
+	CHECK(read_text(released, &r) && r.mode == ZKL_JOB_TARGET && r.max_delay == 3 && r.timeout == 4 &&
+		  r.first_at == 5 &&
 		  r.skipped_to == 6 && r.paused && r.last_tick == 7 && r.token == 8 && r.tick == 9 && r.started_at == 10 &&
 		  r.unreported && r.duration == 11 && r.failures == 12 && r.error_token == 13 && r.error_at == 14 &&
-		  r.turns.deadline == 15 && r.turns.tick == 16 && strcmp(r.error, "a: \"x\"") == 0, "the keys of version 1.2 are read");
-	CHECK(r.turns.n == 2 && r.turns.list[0].caller == zkl_turns_caller("b") && r.turns.list[0].busy == ZKL_TURNS_WAITING &&
-		  !r.turns.list[0].tried && r.turns.list[1].caller == zkl_turns_caller("a") && r.turns.list[1].tried, "and so are its callers");
+		  r.turns.deadline == 15 && r.turns.tick == 16 && strcmp(r.error, "a: \"x\"") == 0,
+		  "the keys of version 1.2 are read");
+	CHECK(r.turns.n == 2 && r.turns.list[0].caller == zkl_turns_caller("b") &&
+		  r.turns.list[0].busy == ZKL_TURNS_WAITING &&
+		  !r.turns.list[0].tried && r.turns.list[1].caller == zkl_turns_caller("a") && r.turns.list[1].tried,
+		  "and so are its callers");
 	CHECK_STR(rewritten(released), released, "they are written in the same form");
 	CHECK_STR(rewritten(" { \"a_key_of_a_later_release\": [1, {}], \"mode\" : \"retry\" , \"b\":\"}\" } "),
 			  "{\"mode\":\"retry\",\"a_key_of_a_later_release\": [1, {}],\"b\":\"}\"}", "unknown keys are kept");
@@ -74,7 +82,8 @@ test_longest(void)
 		.mode = ZKL_JOB_NO_RETRY, .max_delay = INT64_MAX, .timeout = INT64_MAX, .first_at = far, .skipped_to = far,
 		.paused = true, .last_tick = far, .token = INT64_MAX, .tick = far, .started_at = far, .unreported = true,
 		.duration = INT64_MAX, .failures = INT64_MAX, .error_token = INT64_MAX, .error_at = far,
-		.turns = {.n = ZKL_TURNS_CALLERS, .deadline = far, .tick = far}, .added = NONE, .tried_tick = NONE, .found_dead_at = NONE,
+		.turns = {.n = ZKL_TURNS_CALLERS, .deadline = far, .tick = far}, .added = NONE, .tried_tick = NONE,
+		.found_dead_at = NONE,
 		.floor = NONE, .attempt_timeout = INT64_MAX, .rows = ZKL_NO_ROWS
 	};
 	char		text[ZKL_RECORD_SIZE];
@@ -88,7 +97,8 @@ test_longest(void)
 		snprintf(record.error + i, 4, "\xe2\x82\xac");
 	len = zkl_record_write(&record, text);
 	CHECK(len < ZKL_RECORD_SIZE && len == strlen(text) && read_text(text, &record), "the longest record fits");
-	CHECK(strlen(record.error) >= 24 && strlen(record.error) % 3 == 0, "its error is cut between characters, to %zu bytes", strlen(record.error));
+	CHECK(strlen(record.error) >= 24 && strlen(record.error) % 3 == 0,
+		  "its error is cut between characters, to %zu bytes", strlen(record.error));
 	CHECK_STR(rewritten(text), text, "and is not cut again");
 
 	record.mode = ZKL_JOB_TARGET;
@@ -137,20 +147,24 @@ test_states(void)
 
 	(void) read_text("{\"mode\":\"retry\",\"schedule\":\"1 hour\",\"zone\":\"UTC\"}", &record);
 	CHECK_STR(zkl_status_state(&record, &hourly, 10 * MINUTE - 1).name, "idle", "a tick may wait for ten minutes");
-	CHECK_STR(zkl_status_state(&record, &hourly, 10 * MINUTE).name, "overdue", "a job that has never run becomes overdue");
+	CHECK_STR(zkl_status_state(&record, &hourly, 10 * MINUTE).name, "overdue",
+			  "a job that has never run becomes overdue");
 	start(&record, 1, 0);
 	CHECK_STR(zkl_status_state(&record, &hourly, 69 * MINUTE).name, "running", "the running tick is not overdue");
 	CHECK_STR(zkl_status_state(&record, &hourly, 70 * MINUTE).name, "overdue", "but the next one is");
 	CHECK_INT(zkl_status_next_tick(&record, &hourly, 0), HOUR, "the running tick is not the next one");
 
 	start(&record, 2, 0);
-	CHECK(record.failures == 1 && strstr(record.error, "without a report") != NULL, "the successor counts an unreported attempt");
+	CHECK(record.failures == 1 && strstr(record.error, "without a report") != NULL,
+		  "the successor counts an unreported attempt");
 	report(&record, 1, "late");
-	CHECK(record.failures == 1 && record.unreported && strcmp(record.error, "late") == 0, "a late report only replaces the text");
+	CHECK(record.failures == 1 && record.unreported && strcmp(record.error, "late") == 0,
+		  "a late report only replaces the text");
 	CHECK_STR(zkl_status_state(&record, &hourly, 0).name, "failing", "a retry does not end the failure");
 	report(&record, 2, "second");
 	report(&record, 1, "late");
-	CHECK(record.failures == 2 && strcmp(record.error, "second") == 0, "an older report does not replace a newer error");
+	CHECK(record.failures == 2 && strcmp(record.error, "second") == 0,
+		  "an older report does not replace a newer error");
 	record.paused = true;
 	CHECK_STR(zkl_status_state(&record, &hourly, 0).name, "paused", "a pause hides the failure");
 	record.paused = false;
@@ -172,7 +186,8 @@ test_states(void)
 	CHECK_INT(record.failures, 1, "without retry, the progress proves no success");
 	start(&record, 5, 3 * HOUR);
 	report(&record, 5, NULL);
-	CHECK(record.failures == 0 && record.last_tick == 3 * HOUR && strcmp(record.error, "lost") == 0, "a success keeps the last error");
+	CHECK(record.failures == 0 && record.last_tick == 3 * HOUR && strcmp(record.error, "lost") == 0,
+		  "a success keeps the last error");
 }
 
 static bool
@@ -189,7 +204,8 @@ test_obstacles(void)
 	ZklRecord	record;
 
 	(void) read_text("{\"mode\":\"retry\",\"schedule\":\"1 hour\",\"zone\":\"UTC\",\"timeout\":60000000}", &record);
-	CHECK(fails_because(NULL, NULL, 0, "invalid") && fails_because(&record, NULL, 0, "time zone"), "a job that cannot be read is failing");
+	CHECK(fails_because(NULL, NULL, 0, "invalid") && fails_because(&record, NULL, 0, "time zone"),
+		  "a job that cannot be read is failing");
 	record.last_tick = HOUR;
 	CHECK(zkl_status_state(&record, &hourly, 59 * MINUTE).reason == NULL, "clocks may differ by a minute");
 	CHECK(fails_because(&record, &hourly, 58 * MINUTE, "zk_tick_reset"), "a last tick beyond that names its repair");
@@ -200,7 +216,8 @@ test_obstacles(void)
 	CHECK(fails_because(&record, &hourly, 0, "zk_job_skip"), "so does a future skip");
 	record.skipped_to = NONE;
 	start(&record, 1, 0);
-	CHECK(zkl_status_state(&record, &hourly, MINUTE).reason == NULL && fails_because(&record, &hourly, 2 * MINUTE, "timeout"),
+	CHECK(zkl_status_state(&record, &hourly, MINUTE).reason == NULL &&
+		  fails_because(&record, &hourly, 2 * MINUTE, "timeout"),
 		  "an attempt that outlasts its timeout is failing");
 }
 
@@ -238,7 +255,8 @@ test_notes(void)
 	zkl_status_note_recurring(&record, "second", MINUTE - 1);
 	CHECK_STR(record.error, "first", "an error of the last minute stays");
 	zkl_status_note_recurring(&record, "third", MINUTE);
-	CHECK(strcmp(record.error, "third") == 0 && record.failures == 0, "an older one is replaced, and no attempt is counted");
+	CHECK(strcmp(record.error, "third") == 0 && record.failures == 0,
+		  "an older one is replaced, and no attempt is counted");
 	zkl_status_note(&record, "wrong clock", 99 * HOUR);
 	zkl_status_note_recurring(&record, "fourth", MINUTE);
 	CHECK_STR(record.error, "fourth", "so is one from the future");
@@ -269,13 +287,17 @@ test_retry_settings(void)
 	ZklRecord	record;
 
 	CHECK_STR(rewritten(usual), usual, "the keys of 1.3 are read and written");
-	CHECK_STR(rewritten("{\"mode\":\"no retry\",\"delay\":1,\"tries\":1}"), "{\"mode\":\"no retry\"}", "but not without retry");
+	CHECK_STR(rewritten("{\"mode\":\"no retry\",\"delay\":1,\"tries\":1}"), "{\"mode\":\"no retry\"}",
+			  "but not without retry");
 
-	(void) read_text("{\"mode\":\"retry\",\"schedule\":\"1 hour\",\"zone\":\"UTC\",\"delay\":60000000,\"tries\":2}", &record);
+	(void) read_text("{\"mode\":\"retry\",\"schedule\":\"1 hour\",\"zone\":\"UTC\",\"delay\":60000000,\"tries\":2}",
+					 &record);
 	start(&record, 1, 0);
 	report(&record, 1, "x");
-	CHECK(zkl_status_is_delayed(&record, 0, MINUTE) && !zkl_status_is_delayed(&record, 0, MINUTE + 1), "the delay counts from the failure");
-	CHECK(!zkl_status_is_delayed(&record, HOUR, 0) && !zkl_status_is_delayed(&record, 0, -HOUR), "not for another tick, or a wrong clock");
+	CHECK(zkl_status_is_delayed(&record, 0, MINUTE) && !zkl_status_is_delayed(&record, 0, MINUTE + 1),
+		  "the delay counts from the failure");
+	CHECK(!zkl_status_is_delayed(&record, HOUR, 0) && !zkl_status_is_delayed(&record, 0, -HOUR),
+		  "not for another tick, or a wrong clock");
 	start(&record, 2, HOUR);
 	report(&record, 2, "x");
 	CHECK(record.failures == 2 && !zkl_status_enforce_limit(&record), "the failures of another tick do not count");
@@ -285,9 +307,11 @@ test_retry_settings(void)
 	CHECK(!zkl_status_enforce_limit(&record), "nor do those that version 1.2 has cleared");
 	start(&record, 4, HOUR);
 	zkl_status_abandon(&record);
-	CHECK(zkl_status_enforce_limit(&record) && record.skipped_to == HOUR && !zkl_status_enforce_limit(&record), "the limit skips the tick once");
+	CHECK(zkl_status_enforce_limit(&record) && record.skipped_to == HOUR && !zkl_status_enforce_limit(&record),
+		  "the limit skips the tick once");
 	report(&record, 4, "late");
-	CHECK(strstr(record.error, "skipped after 2 failed attempts") != NULL && record.failures == 2, "and a late report leaves that text");
+	CHECK(strstr(record.error, "skipped after 2 failed attempts") != NULL && record.failures == 2,
+		  "and a late report leaves that text");
 }
 
 static void
@@ -296,9 +320,12 @@ test_added_tick(void)
 	ZklProgress progress = {.last = NONE, .unfinished = NONE, .skipped_to = MINUTE, .has_added = true};
 	ZklRecord	record;
 
-	CHECK_INT(zkl_calendar_plan(&hourly, &progress, true, 2 * HOUR, 2 * HOUR).tick, MINUTE, "an added tick runs before later ones");
-	CHECK_INT(zkl_calendar_plan(&hourly, &progress, true, 0, 0).verdict, ZKL_VERDICT_NOT_DUE, "but not before its time");
-	CHECK_INT(zkl_calendar_plan(&hourly, &progress, true, 99 * HOUR + MINUTE, INT64_MAX).tick, HOUR, "max_delay applies");
+	CHECK_INT(zkl_calendar_plan(&hourly, &progress, true, 2 * HOUR, 2 * HOUR).tick, MINUTE,
+			  "an added tick runs before later ones");
+	CHECK_INT(zkl_calendar_plan(&hourly, &progress, true, 0, 0).verdict, ZKL_VERDICT_NOT_DUE,
+			  "but not before its time");
+	CHECK_INT(zkl_calendar_plan(&hourly, &progress, true, 99 * HOUR + MINUTE, INT64_MAX).tick, HOUR,
+			  "max_delay applies");
 	progress.unfinished = MINUTE;
 	CHECK_INT(zkl_calendar_plan(&hourly, &progress, true, HOUR, HOUR).tick, MINUTE, "it is retried");
 	CHECK_INT(zkl_calendar_plan(&hourly, &progress, false, HOUR, HOUR).tick, HOUR, "only with retry");
@@ -311,24 +338,32 @@ test_added_tick(void)
 	CHECK_STR(zkl_status_state(&record, &hourly, 11 * MINUTE).name, "overdue", "it can be overdue");
 	record.tick = record.last_tick = HOUR;
 	zkl_status_settle_added(&record);
-	CHECK(record.added == NONE && strstr(record.error, "added tick") != NULL, "a later tick of version 1.2 leaves a text");
+	CHECK(record.added == NONE && strstr(record.error, "added tick") != NULL,
+		  "a later tick of version 1.2 leaves a text");
 }
 
 /* An older server changes the record without knowing these keys. */
 static void
 test_later_keys(void)
 {
-#define RUNNING	"{\"mode\":\"retry\",\"schedule\":\"1 hour\",\"zone\":\"UTC\",\"timeout\":5,\"token\":8,\"tick\":1,\"started\":1,\"open\":true"
-	static const char *const invalid[] = {"8", "\"8\"", "\"8:\"", "\":1\"", "\"0:1\"", "\"8:-1\"", "\"8:1:1\"", "\"8:9000000000000000000\""};
+#define RUNNING	"{\"mode\":\"retry\",\"schedule\":\"1 hour\",\"zone\":\"UTC\"," \
+	"\"timeout\":5,\"token\":8,\"tick\":1,\"started\":1,\"open\":true"
+	static const char *const invalid[] = {"8", "\"8\"", "\"8:\"", "\":1\"", "\"0:1\"", "\"8:-1\"", "\"8:1:1\"",
+	"\"8:9000000000000000000\""};
 	ZklRecord	record;
 
-	CHECK_STR(rewritten(RUNNING ",\"floor\":1,\"limit\":\"8:0\"}"), RUNNING ",\"floor\":1,\"limit\":\"8:0\"}", "the keys of 1.4 are read and written");
-	CHECK(read_text(RUNNING ",\"limit\":\"8:3\"}", &record) && record.attempt_timeout == 3, "an attempt has its own timeout");
-	CHECK(read_text(RUNNING ",\"limit\":\"7:3\"}", &record) && record.attempt_timeout == 5, "but not that of an earlier one");
+	CHECK_STR(rewritten(RUNNING ",\"floor\":1,\"limit\":\"8:0\"}"), RUNNING ",\"floor\":1,\"limit\":\"8:0\"}",
+			  "the keys of 1.4 are read and written");
+	CHECK(read_text(RUNNING ",\"limit\":\"8:3\"}", &record) && record.attempt_timeout == 3,
+		  "an attempt has its own timeout");
+	CHECK(read_text(RUNNING ",\"limit\":\"7:3\"}", &record) && record.attempt_timeout == 5,
+		  "but not that of an earlier one");
 	CHECK(read_text(RUNNING "}", &record) && record.attempt_timeout == 5, "by default it has the job's");
-	CHECK(read_text(RUNNING ",\"skipped\":2,\"extra\":1}", &record) && record.added == NONE, "a later skip has canceled an added tick");
+	CHECK(read_text(RUNNING ",\"skipped\":2,\"extra\":1}", &record) && record.added == NONE,
+		  "a later skip has canceled an added tick");
 	for (size_t i = 0; i < sizeof(invalid) / sizeof(*invalid); i++)
-		CHECK(!read_text(zkl_status_format(RUNNING ",\"limit\":%s}", invalid[i]), &record), "the limit %s is refused", invalid[i]);
+		CHECK(!read_text(zkl_status_format(RUNNING ",\"limit\":%s}", invalid[i]), &record), "the limit %s is refused",
+			  invalid[i]);
 }
 
 int

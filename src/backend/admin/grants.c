@@ -188,7 +188,8 @@ catalog_version(Oid extension)
 	tuple = systable_getnext(scan);
 	if (HeapTupleIsValid(tuple))
 	{
-		char	   *at = TextDatumGetCString(heap_getattr(tuple, Anum_pg_extension_extversion, RelationGetDescr(catalog), &isnull));
+		char	   *at = TextDatumGetCString(heap_getattr(tuple, Anum_pg_extension_extversion,
+														  RelationGetDescr(catalog), &isnull));
 		int			major = (int) strtol(at, &at, 10);
 
 		if (*at == '.')
@@ -347,7 +348,8 @@ schema_is_dedicated(const Request *request)
 	SysScanDesc scan;
 	HeapTuple	tuple;
 
-	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(NamespaceRelationId));
+	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(NamespaceRelationId));
 	ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(request->schema));
 	scan = systable_beginscan(depend, DependReferenceIndexId, true, NULL, lengthof(keys), keys);
 	while (dedicated && HeapTupleIsValid(tuple = systable_getnext(scan)))
@@ -368,7 +370,8 @@ schema_is_dedicated(const Request *request)
 static bool
 owns_schema(const Request *request)
 {
-	return GetSysCacheOid1(NAMESPACEOID, Anum_pg_namespace_nspowner, ObjectIdGetDatum(request->schema)) == request->role;
+	return GetSysCacheOid1(NAMESPACEOID, Anum_pg_namespace_nspowner,
+						   ObjectIdGetDatum(request->schema)) == request->role;
 }
 
 /* A superuser's REVOKE acts as the owner, and removes only the owner's grants. */
@@ -377,7 +380,8 @@ warn_of_other_grantor(const Request *request, const Privilege *privilege)
 {
 	ereport(WARNING,
 			(errcode(ERRCODE_WARNING_PRIVILEGE_NOT_REVOKED),
-			 errmsg("role \"%s\" keeps its privilege on %s", zkl_show_bytes(GetUserNameFromId(request->role, false), ZKL_TEXT_MESSAGE),
+			 errmsg("role \"%s\" keeps its privilege on %s",
+					zkl_show_bytes(GetUserNameFromId(request->role, false), ZKL_TEXT_MESSAGE),
 					privilege->object),
 			 errdetail("A role with the grant option has granted it."),
 			 errhint("Revoke the privilege as that role.")));

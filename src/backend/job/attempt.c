@@ -95,7 +95,8 @@ read_facts(ZklAttempt *attempt, ZklReading reading)
 		!zkl_call_join(call, record))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("this call does not match the mode \"%s\" of job \"%s\"", zkl_job_modes[record->mode], attempt->name),
+				 errmsg("this call does not match the mode \"%s\" of job \"%s\"", zkl_job_modes[record->mode],
+						attempt->name),
 				 errdetail("A call in another mode could repeat ticks."),
 				 attempt->is_client ? errhint("Run a job with a target with zk_job_run_due.") :
 				 record->mode == ZKL_JOB_TARGET ? errhint("Specify the argument \"target\".") :
@@ -138,8 +139,10 @@ raise_unmarked(const ZklAttempt *attempt)
 			 call->row == ZKL_ROW_MISSING ?
 			 errmsg("the target of job \"%s\" has no row for the job, which has finished ticks", attempt->name) :
 			 errmsg("the target of job \"%s\" has no tick for the job, which has finished ticks", attempt->name),
-			 errdetail("The target may have the work of tick %s, which would run again.%s", timestamptz_to_str(call->plan.tick),
-					   call->row == ZKL_ROW_MISSING ? "" : " Its row does not show a reset; a target before version 1.5 cannot show one."),
+			 errdetail("The target may have the work of tick %s, which would run again.%s",
+					   timestamptz_to_str(call->plan.tick),
+					   call->row == ZKL_ROW_MISSING ? "" :
+					   " Its row does not show a reset; a target before version 1.5 cannot show one."),
 			 errhint("If this is the right target and it has all work, run SELECT zk_fence_once_reset(%s, '%s') there. "
 					 "To repeat all open ticks, use SELECT zk_fence_once_reset(%s, '%s') instead. "
 					 "Otherwise specify the last tick whose work it has.",
@@ -156,9 +159,11 @@ raise_verdict(ZklAttempt *attempt)
 		raise_unmarked(attempt);
 	if (call->lacked != DT_NOBEGIN && !attempt->warned_of_lack)
 		ereport(WARNING,
-				(errmsg("the target of job \"%s\" lacks the finished tick %s", attempt->name, timestamptz_to_str(call->lacked)),
+				(errmsg("the target of job \"%s\" lacks the finished tick %s", attempt->name,
+						timestamptz_to_str(call->lacked)),
 				 !call->unmarked ? errdetail("The open ticks that it lacks run again, unless they are skipped.") :
-				 call->row == ZKL_ROW_MISSING ? errdetail("It has no row for the job.") : errdetail("It has no tick for the job."),
+				 call->row == ZKL_ROW_MISSING ? errdetail("It has no row for the job.") :
+				 errdetail("It has no tick for the job."),
 				 errhint("Unless the ticks were reset on purpose, check that all servers have the same target, and that it has not lost data.")));
 	attempt->warned_of_lack = call->lacked != DT_NOBEGIN;
 	if (call->error == ZKL_CALL_OFF_SCHEDULE)
@@ -174,8 +179,10 @@ raise_verdict(ZklAttempt *attempt)
 	if (call->error == ZKL_CALL_FOREIGN_TICK)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("tick %s is not in the stored schedule of job \"%s\"", timestamptz_to_str(call->plan.tick), attempt->name),
-				 errdetail("The stored schedule is \"%s\" in time zone \"%s\".", attempt->store.record.schedule, attempt->store.record.zone),
+				 errmsg("tick %s is not in the stored schedule of job \"%s\"", timestamptz_to_str(call->plan.tick),
+						attempt->name),
+				 errdetail("The stored schedule is \"%s\" in time zone \"%s\".", attempt->store.record.schedule,
+						   attempt->store.record.zone),
 				 errhint("Call zk_job_run_due, which uses the stored schedule and its first_at.")));
 }
 
@@ -247,7 +254,8 @@ zkl_attempt_log_outcome(const ZklAttempt *attempt)
 {
 	if (strcmp(attempt->call.outcome, "too late") == 0)
 		ereport(LOG,
-				(errmsg("zklock: job \"%s\": too late for tick %s", attempt->name, timestamptz_to_str(zkl_call_missed_tick(&attempt->call))),
+				(errmsg("zklock: job \"%s\": too late for tick %s", attempt->name,
+						timestamptz_to_str(zkl_call_missed_tick(&attempt->call))),
 				 errhidestmt(true), errhidecontext(true)));
 }
 
@@ -321,7 +329,8 @@ bool
 zkl_attempt_claim(ZklAttempt *attempt)
 {
 	attempt->claim = zkl_tick_claim_as_holder(attempt->store.name, attempt->call.token, attempt->call.plan.tick,
-											  attempt->call.mode == ZKL_JOB_RETRY, zkl_record_is_scheduled(&attempt->store.record));
+											  attempt->call.mode == ZKL_JOB_RETRY,
+											  zkl_record_is_scheduled(&attempt->store.record));
 	if (attempt->claim == NULL || !confirm_claim(attempt))
 	{
 		zkl_attempt_end(attempt, ZKL_ENDING_VOID, NULL);
@@ -339,10 +348,12 @@ zkl_attempt_warn_of_gap(const ZklAttempt *attempt)
 
 	if (plan->abandoned != DT_NOBEGIN)
 		ereport(WARNING,
-				(errmsg("job \"%s\" abandons its unfinished tick %s", attempt->name, timestamptz_to_str(plan->abandoned))));
+				(errmsg("job \"%s\" abandons its unfinished tick %s", attempt->name,
+						timestamptz_to_str(plan->abandoned))));
 	if (plan->abandoned_added != DT_NOBEGIN)
 		ereport(WARNING,
-				(errmsg("job \"%s\" abandons its added tick %s", attempt->name, timestamptz_to_str(plan->abandoned_added))));
+				(errmsg("job \"%s\" abandons its added tick %s", attempt->name,
+						timestamptz_to_str(plan->abandoned_added))));
 	if (plan->skipped > 0)
 		ereport(WARNING,
 				(attempt->call.calendar.pattern.is_cron && plan->skipped == ZKL_CALENDAR_MAX_COUNT ?
@@ -350,7 +361,8 @@ zkl_attempt_warn_of_gap(const ZklAttempt *attempt)
 						timestamptz_to_str(plan->tick)) :
 				 errmsg_plural("job \"%s\" skips %lld tick before %s", "job \"%s\" skips %lld ticks before %s",
 							   plan->skipped, attempt->name, (long long) plan->skipped, timestamptz_to_str(plan->tick)),
-				 attempt->call.lacked == DT_NOBEGIN ? errhint("Set or raise max_delay to run missed ticks later.") : 0));
+				 attempt->call.lacked == DT_NOBEGIN ? errhint("Set or raise max_delay to run missed ticks later.") :
+				 0));
 }
 
 /* Adds a reported attempt to the history. "error" is that of zkl_attempt_end(). */
@@ -389,7 +401,8 @@ zkl_attempt_end(ZklAttempt *attempt, ZklEnding ending, const char *error)
 	}
 	report.caller = zkl_turns_caller(attempt->call.caller);
 	report.duration = Max(zkl_now() - attempt->started_at, 1);
-	report.tick_is_over = ending == ZKL_ENDING_DONE || (attempt->call.mode == ZKL_JOB_NO_RETRY && attempt->claim != NULL);
+	report.tick_is_over = ending == ZKL_ENDING_DONE ||
+		(attempt->call.mode == ZKL_JOB_NO_RETRY && attempt->claim != NULL);
 	if (error != NULL)
 		report.error = psprintf("%s: %s", attempt->call.caller, zkl_guess_utf8(error));
 	if (error != NULL && attempt->call.lacked != DT_NOBEGIN)
@@ -445,7 +458,8 @@ describe_error(const ZklAttempt *attempt, const ErrorData *error)
 {
 	const ZklHold *hold = zkl_attempt_hold(attempt);
 	const char *lost = zkl_guard_lock_of_error(error->sqlerrcode);
-	const char *partial = zkl_guard_may_have_committed() ? "; foreign servers may have committed their part of the transaction" : "";
+	const char *partial = zkl_guard_may_have_committed() ?
+		"; foreign servers may have committed their part of the transaction" : "";
 
 	if (hold != NULL && hold->loss == ZKL_LOSS_BROKEN)
 		return psprintf("ZK001: %s is lost: it was taken away by %s%s", zkl_lock_label(hold->name),

@@ -59,5 +59,6 @@ zkl_command_find_fault(const ZklCommand *command)
 	if (error == NULL)
 		return NULL;
 	return error->sqlerrcode == ERRCODE_UNDEFINED_FUNCTION || error->sqlerrcode == ERRCODE_AMBIGUOUS_FUNCTION ||
-		error->sqlerrcode == ERRCODE_WRONG_OBJECT_TYPE || error->sqlerrcode == ERRCODE_INVALID_SCHEMA_NAME ? error->message : NULL;
+		error->sqlerrcode == ERRCODE_WRONG_OBJECT_TYPE || error->sqlerrcode == ERRCODE_INVALID_SCHEMA_NAME ?
+		error->message : NULL;
 }

@@ -96,7 +96,8 @@ read_facts(Operation *op, const ZklRecord *record, int elevel)
 {
 	ZklStore   *store = &op->store;
 	ZklChange  *change = &op->change;
-	bool		has_calendar = zkl_record_is_scheduled(record) && zkl_stored_calendar(record, store->name, elevel, &op->calendar);
+	bool		has_calendar = zkl_record_is_scheduled(record) &&
+		zkl_stored_calendar(record, store->name, elevel, &op->calendar);
 	TimestampTz unfinished;
 
 	change->exists = store->exists;
@@ -191,7 +192,8 @@ apply_arguments(FunctionCallInfo fcinfo, ZklRecord *record)
 	record->mode = mode_argument(fcinfo);
 	record->max_delay = duration_argument(fcinfo, ARG_MAX_DELAY, "max_delay", "Omit it to run only the latest tick.");
 	record->timeout = duration_argument(fcinfo, ARG_TIMEOUT, "timeout", "Omit it for no time limit.");
-	zkl_stored_set(record, text_to_cstring(PG_GETARG_TEXT_PP(ARG_SCHEDULE)), text_to_cstring(PG_GETARG_TEXT_PP(ARG_TIME_ZONE)));
+	zkl_stored_set(record, text_to_cstring(PG_GETARG_TEXT_PP(ARG_SCHEDULE)),
+				   text_to_cstring(PG_GETARG_TEXT_PP(ARG_TIME_ZONE)));
 }
 
 static char *
@@ -252,16 +254,19 @@ describe_dropped(const ZklRecord *old, const ZklRecord *record, bool with_retry)
 static void
 refuse_schedule(const Operation *op, const ZklRecord *old, ZklChangeError error)
 {
-	const char *old_mode = op->store.exists ? psprintf("\"%s\"", zkl_job_modes[old->mode]) : "\"retry\" or \"no retry\"";
+	const char *old_mode = op->store.exists ? psprintf("\"%s\"", zkl_job_modes[old->mode]) :
+		"\"retry\" or \"no retry\"";
 	const char *omitted = describe_dropped(old, &op->store.record, false);
 
 	if (error == ZKL_CHANGE_NEEDS_FIRST_AT)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("changing the ticks or the mode of job \"%s\" requires a first_at that is not in the past", op->job),
+				 errmsg("changing the ticks or the mode of job \"%s\" requires a first_at that is not in the past",
+						op->job),
 				 errdetail("The job has %s. The call has %s.", describe_ticks(old), describe_ticks(&op->store.record)),
 				 errhint("%s To change the time zone or the mode, set first_at to the first new tick; earlier ticks are then given up.",
-						 omitted[0] != '\0' ? psprintf("To keep the job's settings, add %s, and omit first_at.", omitted) :
+						 omitted[0] != '\0' ?
+						 psprintf("To keep the job's settings, add %s, and omit first_at.", omitted) :
 						 "To keep the time zone and the mode, repeat them and omit first_at.")));
 	if (error == ZKL_CHANGE_REPEATS)
 		ereport(ERROR,
@@ -269,7 +274,8 @@ refuse_schedule(const Operation *op, const ZklRecord *old, ZklChangeError error)
 				 errmsg("mode \"%s\" could repeat ticks of job \"%s\"", zkl_job_modes[op->store.record.mode], op->job),
 				 errdetail("The job has run in mode %s, which keeps its progress elsewhere. Tick %s could start again.",
 						   old_mode, timestamptz_to_str(op->change.tick)),
-				 errhint("Specify the mode %s, or set first_at to a time after %s.", old_mode, timestamptz_to_str(op->change.latest))));
+				 errhint("Specify the mode %s, or set first_at to a time after %s.", old_mode,
+						 timestamptz_to_str(op->change.latest))));
 }
 
 /*
@@ -310,7 +316,8 @@ zkl_job_schedule(PG_FUNCTION_ARGS)
 		ereport(NOTICE,
 				(errmsg("job \"%s\" no longer has %s", op->job, dropped),
 				 errdetail("An omitted argument of zk_job_schedule gets its default, not its stored value.%s",
-						   record->mode == ZKL_JOB_NO_RETRY && (old.retry_delay > 0 || old.max_attempts > 0) ? " The mode \"no retry\" has no retry settings." : "")));
+						   record->mode == ZKL_JOB_NO_RETRY && (old.retry_delay > 0 || old.max_attempts > 0) ?
+						   " The mode \"no retry\" has no retry settings." : "")));
 	if (op->change.running != DT_NOBEGIN)
 		ereport(WARNING,
 				(errmsg("job \"%s\" gives up its running tick if that attempt fails", op->job),
@@ -323,7 +330,8 @@ zkl_job_schedule(PG_FUNCTION_ARGS)
 	if (zkl_status_is_off_schedule(record, &definition.calendar, last))
 		ereport(WARNING,
 				(errmsg("job \"%s\" cannot run, because its last tick is not in this schedule", op->job),
-				 errdetail("The last tick is %s. It was added, or belongs to another schedule.", timestamptz_to_str(last)),
+				 errdetail("The last tick is %s. It was added, or belongs to another schedule.",
+						   timestamptz_to_str(last)),
 				 errhint("Call zk_job_skip with that tick, or with the current time.")));
 	zkl_warn_about_max_delay(&definition.calendar);
 	if (definition.has_first_at)
@@ -359,7 +367,8 @@ zkl_job_unschedule(PG_FUNCTION_ARGS)
 	if (op->change.running != DT_NOBEGIN)
 		ereport(WARNING,
 				(errmsg("an attempt of job \"%s\" is still running", op->job),
-				 errdetail("Its tick is %s. Only the log of its server will show how it ends.", timestamptz_to_str(op->change.running))));
+				 errdetail("Its tick is %s. Only the log of its server will show how it ends.",
+						   timestamptz_to_str(op->change.running))));
 	if (op->change.added != DT_NOBEGIN)
 		ereport(WARNING,
 				(errmsg("job \"%s\" gives up its added tick %s", op->job, timestamptz_to_str(op->change.added))));
@@ -437,7 +446,8 @@ zkl_job_skip(PG_FUNCTION_ARGS)
 	if (op->change.reopened != DT_NOBEGIN)
 		ereport(WARNING,
 				(errmsg("job \"%s\" opens ticks that follow a tick outside its schedule", op->job),
-				 errdetail("The first of them is %s. It may repeat the work of an earlier schedule.", timestamptz_to_str(op->change.reopened)),
+				 errdetail("The first of them is %s. It may repeat the work of an earlier schedule.",
+						   timestamptz_to_str(op->change.reopened)),
 				 errhint("To keep them from running, call zk_job_skip with the current time.")));
 	if (record->skipped_to > up_to)
 		ereport(NOTICE,
@@ -500,8 +510,9 @@ zkl_job_set_retry(PG_FUNCTION_ARGS)
 					(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 					 errmsg("job \"%s\" has the mode \"no retry\"", op->job),
 					 errhint("Change the mode with zk_job_schedule first.")));
-	} while (!write_logged(op, zkl_store_write, psprintf("set retry_delay %s, max_attempts %s", describe_duration(delay),
-														 limit > 0 ? psprintf("%d", limit) : "none")));
+	} while (!write_logged(op, zkl_store_write,
+						   psprintf("set retry_delay %s, max_attempts %s", describe_duration(delay),
+									limit > 0 ? psprintf("%d", limit) : "none")));
 	PG_RETURN_VOID();
 }
 

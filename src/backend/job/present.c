@@ -106,7 +106,8 @@ confirm_context(void *resource)
 static void
 confirm_as_presenter(const Presentation *presentation)
 {
-	ErrorContextCallback context = {.previous = error_context_stack, .callback = confirm_context, .arg = presentation->resource};
+	ErrorContextCallback context = {.previous = error_context_stack, .callback = confirm_context,
+	.arg = presentation->resource};
 	int			settings = NewGUCNestLevel();
 	bool		read_only = XactReadOnly;
 	Oid			user;

@@ -292,9 +292,11 @@ explain_error(const Run *run, ErrorData *error)
 {
 	/* This function refuses VACUUM, CREATE INDEX CONCURRENTLY and the like. */
 	if (error->hint == NULL && error->funcname != NULL && strcmp(error->funcname, "PreventInTransactionBlock") == 0)
-		error->hint = pstrdup("A job's command cannot contain this statement. Run it with psql under zklock-run --job.");
+		error->hint = pstrdup("A job's command cannot contain this statement. "
+							  "Run it with psql under zklock-run --job.");
 	if (run->done != DT_NOBEGIN)
-		error->context = psprintf("%s%scall of job \"%s\" that has completed tick %s", error->context != NULL ? error->context : "",
+		error->context = psprintf("%s%scall of job \"%s\" that has completed tick %s",
+								  error->context != NULL ? error->context : "",
 								  error->context != NULL ? "\n" : "", run->attempt.name, timestamptz_to_str(run->done));
 }
 
@@ -352,8 +354,10 @@ read_schedule(FunctionCallInfo fcinfo, ZklAttempt *attempt)
 	zkl_require_argument(fcinfo, ARG_RETRY, "retry");
 	time_zone = text_to_cstring(PG_GETARG_TEXT_PP(ARG_TIME_ZONE));
 	zkl_refuse_cron_expression(fcinfo, ARG_EVERY);
-	attempt->call.calendar = zkl_schedule_calendar(PG_GETARG_INTERVAL_P(ARG_EVERY), PG_GETARG_TIMESTAMP(ARG_FIRST_AT), time_zone,
-												   PG_ARGISNULL(ARG_MAX_DELAY) ? NULL : PG_GETARG_INTERVAL_P(ARG_MAX_DELAY));
+	attempt->call.calendar = zkl_schedule_calendar(PG_GETARG_INTERVAL_P(ARG_EVERY), PG_GETARG_TIMESTAMP(ARG_FIRST_AT),
+												   time_zone,
+												   PG_ARGISNULL(ARG_MAX_DELAY) ? NULL :
+												   PG_GETARG_INTERVAL_P(ARG_MAX_DELAY));
 	zkl_refuse_moving_start(fcinfo, ARG_FIRST_AT, &attempt->call.calendar);
 	zkl_warn_about_offset(fcinfo, ARG_FIRST_AT, &attempt->call.calendar, time_zone);
 	zkl_warn_about_max_delay(&attempt->call.calendar);
@@ -362,7 +366,8 @@ read_schedule(FunctionCallInfo fcinfo, ZklAttempt *attempt)
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("retry cannot be false for a job with a target"),
 				 errdetail("A failed run leaves no record in the target, so its tick is tried again.")));
-	attempt->call.mode = !PG_ARGISNULL(ARG_TARGET) ? ZKL_JOB_TARGET : PG_GETARG_BOOL(ARG_RETRY) ? ZKL_JOB_RETRY : ZKL_JOB_NO_RETRY;
+	attempt->call.mode = !PG_ARGISNULL(ARG_TARGET) ? ZKL_JOB_TARGET : PG_GETARG_BOOL(ARG_RETRY) ? ZKL_JOB_RETRY :
+		ZKL_JOB_NO_RETRY;
 }
 
 static void

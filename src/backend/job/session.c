@@ -164,7 +164,8 @@ restore_settings(const List *saved)
 		const Setting *setting = lfirst(cell);
 
 		if (find_setting(saved, setting->name) == NULL)
-			(void) set_config_option(setting->name, NULL, PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SET, true, WARNING, false);
+			(void) set_config_option(setting->name, NULL, PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SET, true, WARNING,
+									 false);
 	}
 	foreach(cell, saved)
 	{
@@ -197,7 +198,8 @@ list_temporary(void)
 	GetTempNamespaceState(&schema, &toast_schema);
 	if (!OidIsValid(schema))
 		return NIL;
-	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(NamespaceRelationId));
+	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(NamespaceRelationId));
 	ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(schema));
 	catalog = table_open(DependRelationId, AccessShareLock);
 	scan = systable_beginscan(catalog, DependReferenceIndexId, true, NULL, lengthof(keys), keys);

@@ -53,7 +53,8 @@ raise_rejected(const ZklStore *store, const ZklDesk *answer)
 	ereport(ERROR,
 			(errcode(answer->result == ZKL_ANSWER_DENIED ? ERRCODE_INSUFFICIENT_PRIVILEGE :
 					 ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
-			 errmsg("%s rejected a request about job \"%s\"", zkl_coordinator_name(), zkl_text_for_message(store->name)),
+			 errmsg("%s rejected a request about job \"%s\"", zkl_coordinator_name(),
+					zkl_text_for_message(store->name)),
 			 errdetail("%s", zkl_text_for_message(answer->text))));
 }
 
@@ -213,7 +214,8 @@ zkl_store_require_valid(const ZklStore *store)
 	if (store->invalid)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("%s has an invalid record of job \"%s\"", zkl_coordinator_name(), zkl_text_for_message(store->name)),
+				 errmsg("%s has an invalid record of job \"%s\"", zkl_coordinator_name(),
+						zkl_text_for_message(store->name)),
 				 errhint("Remove it with zk_job_unschedule, and schedule the job again. The job keeps its progress.")));
 }
 

@@ -128,7 +128,8 @@ query_value(Oid target, const char *sql, const char *string, int64 token, const 
 {
 	ErrorContextCallback context = {.previous = error_context_stack, .callback = target_context};
 	Oid			types[] = {TEXTOID, INT8OID, TIMESTAMPTZOID};
-	Datum		values[] = {CStringGetTextDatum(string), Int64GetDatum(token), TimestampTzGetDatum(tick != NULL ? *tick : 0)};
+	Datum		values[] = {CStringGetTextDatum(string), Int64GetDatum(token),
+	TimestampTzGetDatum(tick != NULL ? *tick : 0)};
 	bool		isnull = true;
 	int			result;
 

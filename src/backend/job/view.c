@@ -84,7 +84,8 @@ may_see_holders(FunctionCallInfo fcinfo)
 										   ObjectIdGetDatum(get_func_namespace(fcinfo->flinfo->fn_oid)));
 
 	return OidIsValid(function) &&
-		DatumGetBool(DirectFunctionCall2(has_function_privilege_id, ObjectIdGetDatum(function), CStringGetTextDatum("EXECUTE")));
+		DatumGetBool(DirectFunctionCall2(has_function_privilege_id, ObjectIdGetDatum(function),
+										 CStringGetTextDatum("EXECUTE")));
 }
 
 /* Returns the recorded error, followed by the holder of the job's lock if that keeps a tick from starting. */
@@ -113,7 +114,8 @@ read_holders(Job **jobs, int njobs)
 		int			asked = 0;
 
 		for (; asked < njobs && names->len + strlen(jobs[asked]->store.name) < sizeof(names->data); asked++)
-			names->len += (int) strlcpy(names->data + names->len, jobs[asked]->store.name, sizeof(names->data) - names->len) + 1;
+			names->len += (int) strlcpy(names->data + names->len, jobs[asked]->store.name,
+										sizeof(names->data) - names->len) + 1;
 		answer = zkl_inquire(&question, true, ZKL_STORE_TIMEOUT_MS);
 		if (answer->result != ZKL_ANSWER_OK)
 			return;
@@ -134,8 +136,10 @@ compute_state(Job *job)
 
 	zkl_status_settle_added(record);
 	job->now = GetCurrentTimestamp();
-	job->has_calendar = zkl_record_is_scheduled(record) && zkl_stored_calendar(record, job->store.name, WARNING, &job->calendar);
-	job->state = zkl_status_state(job->store.invalid ? NULL : record, job->has_calendar ? &job->calendar : NULL, job->now);
+	job->has_calendar = zkl_record_is_scheduled(record) &&
+		zkl_stored_calendar(record, job->store.name, WARNING, &job->calendar);
+	job->state = zkl_status_state(job->store.invalid ? NULL : record, job->has_calendar ? &job->calendar : NULL,
+								  job->now);
 }
 
 static void

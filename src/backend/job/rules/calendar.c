@@ -308,12 +308,14 @@ ZklPlan
 zkl_calendar_plan(const ZklCalendar *calendar, const ZklProgress *progress, bool retry,
 				  int64_t now, int64_t horizon)
 {
-	ZklPlan		plan = {.verdict = ZKL_VERDICT_NOT_DUE, .abandoned = ZKL_CALENDAR_NONE, .abandoned_added = ZKL_CALENDAR_NONE};
+	ZklPlan		plan = {.verdict = ZKL_VERDICT_NOT_DUE, .abandoned = ZKL_CALENDAR_NONE,
+	.abandoned_added = ZKL_CALENDAR_NONE};
 	bool		has_unfinished = progress->unfinished != ZKL_CALENDAR_NONE;
 	int64_t		record = has_unfinished ? progress->unfinished : progress->last;
 	int64_t		newest = zkl_earlier(horizon, now);
 	int64_t		after = progress->skipped_to;
-	bool		added_is_due = progress->has_added && after <= newest && progress->last < after && progress->unfinished < after + retry;
+	bool		added_is_due = progress->has_added && after <= newest && progress->last < after &&
+		progress->unfinished < after + retry;
 	int64_t		tick;
 
 	/*
@@ -332,7 +334,8 @@ zkl_calendar_plan(const ZklCalendar *calendar, const ZklProgress *progress, bool
 	}
 	if (!added_is_due && zkl_calendar_next(calendar, after) > newest)
 		return plan;
-	tick = added_is_due && zkl_calendar_closes_at(calendar, after) > now ? after : zkl_calendar_next_open(calendar, after, now);
+	tick = added_is_due && zkl_calendar_closes_at(calendar, after) > now ? after :
+		zkl_calendar_next_open(calendar, after, now);
 	if (tick > newest)
 	{
 		plan.verdict = ZKL_VERDICT_TOO_LATE;

@@ -37,7 +37,8 @@ static void
 count_first_missed(ZklCall *call, const ZklRecord *record)
 {
 	const ZklProgress *progress = &call->progress;
-	bool		is_new = zkl_later(progress->skipped_to, zkl_later(progress->last, progress->unfinished)) == ZKL_CALENDAR_NONE;
+	bool		is_new = zkl_later(progress->skipped_to,
+								   zkl_later(progress->last, progress->unfinished)) == ZKL_CALENDAR_NONE;
 
 	if (is_new && call->uses_stored && record->first_owed != ZKL_CALENDAR_NONE && record->first_owed < call->plan.tick)
 		call->plan.skipped = zkl_calendar_count_between(&call->calendar, record->first_owed - 1, call->plan.tick);
@@ -49,7 +50,8 @@ make_plan(ZklCall *call, const ZklRecord *record, int64_t skipped_to)
 {
 	call->progress.skipped_to = skipped_to;
 	call->progress.has_added = call->uses_stored && zkl_status_has_added(record);
-	call->plan = zkl_calendar_plan(&call->calendar, &call->progress, call->mode != ZKL_JOB_NO_RETRY, call->now, call->horizon);
+	call->plan = zkl_calendar_plan(&call->calendar, &call->progress, call->mode != ZKL_JOB_NO_RETRY, call->now,
+								   call->horizon);
 	if (call->plan.verdict == ZKL_VERDICT_RUN)
 		count_first_missed(call, record);
 	call->outcome = call->plan.verdict == ZKL_VERDICT_TOO_LATE ? "too late" : "not due";
@@ -71,11 +73,13 @@ plan_within_stored(ZklCall *call, const ZklRecord *record)
 {
 	int64_t		own = make_plan(call, record, ZKL_CALENDAR_NONE) ? call->plan.tick : ZKL_CALENDAR_NONE;
 	bool		runs = make_plan(call, record, zkl_status_excluded(record));
-	int64_t		after = zkl_later(zkl_status_excluded(record), zkl_later(call->progress.last, call->progress.unfinished));
+	int64_t		after = zkl_later(zkl_status_excluded(record),
+								  zkl_later(call->progress.last, call->progress.unfinished));
 
 	/* The call's calendar can lack stored ticks that it passes. */
 	if (runs && after != ZKL_CALENDAR_NONE && after < call->plan.tick)
-		call->plan.skipped = zkl_later(call->plan.skipped, zkl_calendar_count_between(&call->stored, after, call->plan.tick));
+		call->plan.skipped = zkl_later(call->plan.skipped,
+									   zkl_calendar_count_between(&call->stored, after, call->plan.tick));
 	own = runs ? call->plan.tick : own;
 	if (own == ZKL_CALENDAR_NONE || zkl_calendar_has_tick(&call->stored, own))
 		return runs;
@@ -114,7 +118,9 @@ apply_progress(ZklCall *call, ZklRecord *record)
 		if (call->reading == ZKL_READING_CURRENT)
 			call->lacked = record->last_tick;
 		if (call->lacked != ZKL_CALENDAR_NONE)
-			zkl_status_note_lack(record, caller, zkl_status_format("%s: " ZKL_LACK_TEXT, call->caller, call->show(call->lacked)), call->now);
+			zkl_status_note_lack(record, caller,
+								 zkl_status_format("%s: " ZKL_LACK_TEXT, call->caller, call->show(call->lacked)),
+								 call->now);
 	}
 	if (zkl_status_is_future(call->progress.unfinished, call->now))
 		zkl_status_note_recurring(record,
@@ -147,7 +153,9 @@ note_missed_tick(const ZklCall *call, ZklRecord *record)
 	int64_t		tick = zkl_call_missed_tick(call);
 
 	if (record->failures == 0 && !record->unreported && record->error_at < tick)
-		zkl_status_note(record, zkl_status_format("%s: too late for tick %s, which is older than max_delay", call->caller, call->show(tick)),
+		zkl_status_note(record,
+						zkl_status_format("%s: too late for tick %s, which is older than max_delay", call->caller,
+										  call->show(tick)),
 						call->now);
 }
 
@@ -172,7 +180,8 @@ may_run_unmarked(ZklCall *call, ZklRecord *record, bool runs)
 		call->lacked = record->last_tick;
 	if (!keeps_error)
 		zkl_status_note_lack(record, zkl_turns_caller(call->caller),
-							 zkl_status_format("%s: " ZKL_LACK_TEXT "%s", call->caller, call->show(record->last_tick), cause), call->now);
+							 zkl_status_format("%s: " ZKL_LACK_TEXT "%s", call->caller, call->show(record->last_tick),
+											   cause), call->now);
 	if (refuses)
 		call->error = ZKL_CALL_UNMARKED;
 	return runs && call->error == ZKL_CALL_OK;
@@ -193,7 +202,8 @@ choose_tick(ZklCall *call, ZklRecord *record)
 		call->error = ZKL_CALL_OK;
 		return false;
 	}
-	runs = scheduled && !call->uses_stored ? plan_within_stored(call, record) : make_plan(call, record, record->skipped_to);
+	runs = scheduled && !call->uses_stored ? plan_within_stored(call, record) :
+		make_plan(call, record, record->skipped_to);
 	if (call->unmarked)
 		runs = may_run_unmarked(call, record, runs);
 	if (call->plan.verdict == ZKL_VERDICT_TOO_LATE)
@@ -212,7 +222,8 @@ turn_call(const ZklCall *call, const ZklRecord *record)
 
 	turn.strict = !zkl_record_is_scheduled(record);
 	turn.closes_at = zkl_calendar_closes_at(&call->calendar, turn.tick);
-	turn.in_backlog = record->failures > 1 && record->tick < turn.tick && zkl_calendar_next(&call->calendar, turn.tick) <= turn.now;
+	turn.in_backlog = record->failures > 1 && record->tick < turn.tick &&
+		zkl_calendar_next(&call->calendar, turn.tick) <= turn.now;
 	return turn;
 }
 

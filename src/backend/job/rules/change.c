@@ -16,7 +16,8 @@
 void
 zkl_change_init(ZklChange *change, const char *user, ZklShowInstant show)
 {
-	ZklChange	empty = {.user = user, .show = show, .claimed = NONE, .given_up = NONE, .running = NONE, .added = NONE, .reopened = NONE};
+	ZklChange	empty = {.user = user, .show = show, .claimed = NONE, .given_up = NONE, .running = NONE, .added = NONE,
+	.reopened = NONE};
 
 	*change = empty;
 }
@@ -47,7 +48,8 @@ position(const ZklChange *change, const ZklRecord *record)
 static void
 note(const ZklChange *change, ZklRecord *record, const char *before, int64_t tick, const char *after)
 {
-	zkl_status_note(record, zkl_status_format("user \"%s\" %s %s %s", change->user, before, change->show(tick), after), change->now);
+	zkl_status_note(record, zkl_status_format("user \"%s\" %s %s %s", change->user, before, change->show(tick), after),
+					change->now);
 }
 
 /* Do both records have the same ticks, and keep their progress in the same way? */
@@ -58,7 +60,8 @@ has_same_ticks(const ZklRecord *a, const ZklRecord *b)
 	ZklPattern	of_b;
 	ZklPatternFault fault;
 
-	return zkl_record_is_scheduled(a) && a->mode == b->mode && a->first_at == b->first_at && strcasecmp(a->zone, b->zone) == 0 &&
+	return zkl_record_is_scheduled(a) && a->mode == b->mode && a->first_at == b->first_at &&
+		strcasecmp(a->zone, b->zone) == 0 &&
 		zkl_pattern_parse(a->schedule, &of_a, &fault) && zkl_pattern_parse(b->schedule, &of_b, &fault) &&
 		zkl_pattern_equal(&of_a, &of_b);
 }
@@ -76,7 +79,8 @@ latest_foreign_tick(const ZklChange *change, const ZklRecord *record, const ZklC
 	int64_t		latest = NONE;
 
 	for (size_t i = 0; i < sizeof(ticks) / sizeof(ticks[0]); i++)
-		if (ticks[i] >= zkl_calendar_next(calendar, NONE) && ticks[i] <= limit && !zkl_calendar_has_tick(calendar, ticks[i]))
+		if (ticks[i] >= zkl_calendar_next(calendar, NONE) && ticks[i] <= limit &&
+			!zkl_calendar_has_tick(calendar, ticks[i]))
 			latest = zkl_later(latest, ticks[i]);
 	return latest;
 }
@@ -90,7 +94,8 @@ static bool
 replace_ticks(const ZklChange *change, ZklRecord *record, const ZklDefinition *definition)
 {
 	record->added = NONE;
-	if (!definition->has_first_at && record->mode == definition->old->mode && strcasecmp(record->zone, definition->old->zone) == 0)
+	if (!definition->has_first_at && record->mode == definition->old->mode &&
+		strcasecmp(record->zone, definition->old->zone) == 0)
 	{
 		record->skipped_to = zkl_later(change->now, zkl_later(record->skipped_to, zkl_status_started(record)));
 		return true;
@@ -135,7 +140,8 @@ static void
 leave_old_mode(const ZklChange *change, ZklRecord *record, const ZklRecord *old, int64_t started)
 {
 	/* The tick record lacks that tick, or does not show how it will end. */
-	if ((moves_progress(record, old) && started > change->claimed) || (old->mode == ZKL_JOB_NO_RETRY && record->unreported))
+	if ((moves_progress(record, old) && started > change->claimed) ||
+		(old->mode == ZKL_JOB_NO_RETRY && record->unreported))
 		record->floor = zkl_later(record->floor, started);
 
 	/* The tick record has a failed tick too, which must not count as done. */
@@ -217,7 +223,8 @@ note_loss(ZklChange *change, ZklRecord *record, const ZklDefinition *definition)
 		(!has_same_ticks(old, record) || (zkl_calendar_closes_at(change->calendar, old->added) > change->now &&
 										  zkl_calendar_closes_at(&definition->calendar, old->added) <= change->now)))
 		tick = old->added;
-	only_running = record->unreported && record->tick == tick && next_given_up(change, record, definition, tick) == NONE;
+	only_running = record->unreported && record->tick == tick &&
+		next_given_up(change, record, definition, tick) == NONE;
 	change->running = only_running ? tick : NONE;
 	change->given_up = only_running ? NONE : tick;
 	if (only_running)
@@ -242,7 +249,8 @@ zkl_change_schedule(ZklChange *change, ZklRecord *record, const ZklDefinition *d
 	if (!exclude_started(change, record, definition))
 		return ZKL_CHANGE_REPEATS;
 	if (!has_same_ticks(old, record))
-		record->first_owed = record->skipped_to == NONE ? zkl_calendar_next_open(&definition->calendar, NONE, change->now) : NONE;
+		record->first_owed = record->skipped_to == NONE ?
+			zkl_calendar_next_open(&definition->calendar, NONE, change->now) : NONE;
 	note_loss(change, record, definition);
 	return ZKL_CHANGE_OK;
 }
@@ -268,7 +276,8 @@ lowest_skip(const ZklChange *change, const ZklRecord *record)
 {
 	int64_t		first = zkl_calendar_next(change->calendar, NONE);
 	int64_t		unskipped = zkl_calendar_next(change->calendar, record->skipped_to);
-	int64_t		lowest = zkl_later(record->added, latest_foreign_tick(change, record, change->calendar, record->skipped_to));
+	int64_t		lowest = zkl_later(record->added,
+								   latest_foreign_tick(change, record, change->calendar, record->skipped_to));
 
 	if (record->floor >= first && record->floor < unskipped)
 		lowest = zkl_later(lowest, record->floor);
@@ -327,7 +336,8 @@ zkl_change_add_tick(ZklChange *change, ZklRecord *record)
 	change->latest = zkl_later(record->skipped_to, zkl_status_started(record));
 	if (change->now <= change->latest)
 		return ZKL_CHANGE_TOO_EARLY;
-	missed = zkl_status_has_added(record) ? record->added : zkl_calendar_next(change->calendar, position(change, record));
+	missed = zkl_status_has_added(record) ? record->added :
+		zkl_calendar_next(change->calendar, position(change, record));
 	change->given_up = missed <= change->now ? missed : NONE;
 	if (change->given_up != NONE)
 		note(change, record, "added a tick, and gave up the missed ticks from", missed, "on");

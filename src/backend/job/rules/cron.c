@@ -38,8 +38,10 @@ typedef struct Field
 } Field;
 
 static const Field fields[ZKL_CRON_FIELDS] = {
-	{"minute", 0, 59, "", "A value must be a number from 0 to 59.", "A step must be a number from 1 to 59. For a longer period, write an interval such as \"90 minutes\"."},
-	{"hour", 0, 23, "", "A value must be a number from 0 to 23.", "A step must be a number from 1 to 23. For a longer period, write an interval such as \"36 hours\"."},
+	{"minute", 0, 59, "", "A value must be a number from 0 to 59.",
+	"A step must be a number from 1 to 59. For a longer period, write an interval such as \"90 minutes\"."},
+	{"hour", 0, 23, "", "A value must be a number from 0 to 23.",
+	"A step must be a number from 1 to 23. For a longer period, write an interval such as \"36 hours\"."},
 	{"day of month", 1, 31, "", "A value must be a number from 1 to 31. An \"L\" or \"$\" alone means the last day.",
 	"A step must be a number from 1 to 31."},
 	{"month", 1, 12, "janfebmaraprmayjunjulaugsepoctnovdec",
@@ -145,7 +147,8 @@ take_nth_weekday(const char **at, bool every_day, ZklCron *cron)
 	int64_t		nth = take(at, '#') ? take_number(at) : -1;
 
 	if (weekday < 0 || nth < 1 || nth > 5 || !at_end_of_word(*at) || !every_day)
-		return "A \"#\" needs a single weekday before it, a number from 1 to 5 after it, and \"*\" as the day of month.";
+		return "A \"#\" needs a single weekday before it, a number from 1 to 5 after it, "
+			"and \"*\" as the day of month.";
 	cron->values[ZKL_CRON_WEEKDAY] = UINT64_C(1) << weekday;
 	cron->nth = (int) nth;
 	return NULL;
@@ -288,10 +291,12 @@ zkl_pattern_parse(const char *text, ZklPattern *pattern, ZklPatternFault *fault)
 	{
 		if (parse_interval(normal, &pattern->every))
 			return true;
-		fault->reason = "An interval must be a positive whole number of seconds, minutes, hours, days, weeks or months, with the unit spelled out.";
+		fault->reason =
+			"An interval must be a positive whole number of seconds, minutes, hours, days, weeks or months, with the unit spelled out.";
 	}
 	else if (words != ZKL_CRON_FIELDS)
-		fault->reason = "A schedule must have five fields (minute, hour, day of month, month, day of week), or be a macro or an interval with one unit.";
+		fault->reason =
+			"A schedule must have five fields (minute, hour, day of month, month, day of week), or be a macro or an interval with one unit.";
 	pattern->is_cron = true;
 	return fault->reason == NULL && parse_cron(cron, &pattern->cron, fault);
 }

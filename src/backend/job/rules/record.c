@@ -242,7 +242,8 @@ zkl_record_write(const ZklRecord *record, char buf[ZKL_RECORD_SIZE])
 			continue;
 		format_value(json, record, &keys[i], end - value_at - strlen("\"\""));
 		if (json[0] != '\0' && value_at + strlen(json) <= end)
-			len += (size_t) snprintf(buf + len, ZKL_RECORD_SIZE - len, "%c\"%s\":%s", i == 0 ? '{' : ',', keys[i].name, json);
+			len += (size_t) snprintf(buf + len, ZKL_RECORD_SIZE - len, "%c\"%s\":%s", i == 0 ? '{' : ',', keys[i].name,
+									 json);
 	}
 	return len + (size_t) snprintf(buf + len, ZKL_RECORD_SIZE - len, "%s}", record->unknown);
 }
@@ -411,7 +412,8 @@ is_consistent(const ZklRecord *record)
 	ZklPattern	pattern;
 	ZklPatternFault fault;
 
-	if (record->unreported && (record->token == 0 || record->tick == ZKL_CALENDAR_NONE || record->started_at == ZKL_CALENDAR_NONE))
+	if (record->unreported &&
+		(record->token == 0 || record->tick == ZKL_CALENDAR_NONE || record->started_at == ZKL_CALENDAR_NONE))
 		return false;
 	if (!zkl_record_is_scheduled(record))
 		return !record->paused && record->skipped_to == ZKL_CALENDAR_NONE && record->timeout == 0;

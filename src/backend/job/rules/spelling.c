@@ -139,7 +139,8 @@ looks_like_field(Span word)
 static bool
 looks_like_zone(Span word)
 {
-	return is_among(word, "utc gmt", 0) || (strchr(UPPER, word.at[0]) != NULL && contains(word, '/') && !looks_like_field(word));
+	return is_among(word, "utc gmt", 0) ||
+		(strchr(UPPER, word.at[0]) != NULL && contains(word, '/') && !looks_like_field(word));
 }
 
 static bool
@@ -148,7 +149,8 @@ looks_like_calendar_event(const Span *words, int count)
 	for (int i = 0; i < count && count < ZKL_CRON_FIELDS; i++)
 		if (contains(words[i], ':') || has_prefix(words[i], "*-"))
 			return true;
-	return has_prefix(words[0], "oncalendar=") || (count == 1 && is_among(words[0], "minutely quarterly semiannually", 0));
+	return has_prefix(words[0], "oncalendar=") ||
+		(count == 1 && is_among(words[0], "minutely quarterly semiannually", 0));
 }
 
 static bool
@@ -169,14 +171,16 @@ is_other_syntax(const Span *words, int count, ZklPatternFault *fault)
 	for (int i = expected; i < count; i++)
 		only_fields = only_fields && looks_like_field(words[i]);
 
-	if (has_prefix(words[0], "cron_tz=") || has_prefix(words[0], "tz=") || (count == expected + 1 && looks_like_zone(words[expected])))
+	if (has_prefix(words[0], "cron_tz=") || has_prefix(words[0], "tz=") ||
+		(count == expected + 1 && looks_like_zone(words[expected])))
 		return refuse(fault, "A schedule cannot contain a time zone.",
 					  "Pass it as the argument time_zone, as in '0 2 * * *', 'Europe/Berlin'.");
 	if (is_among(words[0], "@reboot", 0))
 		return refuse(fault, "A job runs on several servers, so it has no tick at the start of one.",
 					  "Write a time, such as '@daily'. To run a job once, call zk_job_add_tick.");
 	if (is_among(words[0], "@every every", 0) || has_prefix(words[0], "rate("))
-		return refuse(fault, "An interval is written as a number and its unit, with no other word.", "Write it as in '5 minutes'.");
+		return refuse(fault, "An interval is written as a number and its unit, with no other word.",
+					  "Write it as in '5 minutes'.");
 	if (has_prefix(words[0], "cron("))
 		return refuse(fault, "A cron expression is written without \"cron()\", and without a field for the year.",
 					  "Write five fields, as in '0 2 * * *'.");
@@ -186,10 +190,12 @@ is_other_syntax(const Span *words, int count, ZklPatternFault *fault)
 		return refuse(fault, "Times of day and the calendar events of systemd are not accepted.",
 					  "Write a cron expression, such as '0 2 * * *' for 02:00 each day, or an interval such as '1 hour'.");
 	if (count > expected && only_fields)
-		return refuse(fault, "A cron expression has five fields. Schedulers disagree on where a field for seconds or years goes.",
+		return refuse(fault,
+					  "A cron expression has five fields. Schedulers disagree on where a field for seconds or years goes.",
 					  "Write minute, hour, day of month, month and day of week, as in '0 2 * * *', or an interval such as '30 seconds'.");
 	if (count > expected)
-		return refuse(fault, "The schedule is followed by other text, like the user or the command in a line of a crontab.",
+		return refuse(fault,
+					  "The schedule is followed by other text, like the user or the command in a line of a crontab.",
 					  "Write only the schedule, as in '0 2 * * *'. Give the command to zk_job_run_due or zklock-run.");
 	return false;
 }
@@ -233,14 +239,16 @@ put_item(Output *out, Span item, ZklCronField field, bool day_is_open, ZklPatter
 	bool		needs_end = has_prefix(rest, "/") && !is_star && !contains(range, '-');
 
 	if (field == ZKL_CRON_WEEKDAY && day_is_open && strcspn(range.at, DIGITS) < range.len)
-		return !refuse(fault, "With \"?\", the expression may come from Quartz, where 1 is Sunday. In cron, 1 is Monday.",
+		return !refuse(fault,
+					   "With \"?\", the expression may come from Quartz, where 1 is Sunday. In cron, 1 is Monday.",
 					   "Write the day of week as a name, as in '0 2 ? * mon'.");
 	if (field == ZKL_CRON_WEEKDAY && needs_end)
 		return !refuse(fault, "Schedulers disagree on whether a step after one day of week reaches Sunday.",
 					   "Write a range, as in 'mon-sat/2'.");
 
 	/* Only the first value matches. */
-	if (((field == ZKL_CRON_MINUTE && is_among(rest, "/60", 0)) || (field == ZKL_CRON_HOUR && is_among(rest, "/24", 0))) &&
+	if (((field == ZKL_CRON_MINUTE && is_among(rest, "/60", 0)) ||
+		 (field == ZKL_CRON_HOUR && is_among(rest, "/24", 0))) &&
 		(is_star || needs_end))
 	{
 		put(out, is_star ? "0" : range.at, is_star ? 1 : range.len);

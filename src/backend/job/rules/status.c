@@ -75,7 +75,8 @@ set_last_tick(ZklRecord *record, int64_t tick)
 	record->last_tick = tick;
 	if (tick != ZKL_CALENDAR_NONE && tick >= record->first_at)
 		record->first_owed = ZKL_CALENDAR_NONE;
-	if (tick != ZKL_CALENDAR_NONE && tick == record->tried_tick && strncmp(record->error, ZKL_LIMIT_TEXT, strlen(ZKL_LIMIT_TEXT)) == 0)
+	if (tick != ZKL_CALENDAR_NONE && tick == record->tried_tick &&
+		strncmp(record->error, ZKL_LIMIT_TEXT, strlen(ZKL_LIMIT_TEXT)) == 0)
 		set_error(record, zkl_status_format("the tick is done despite its error%s", cause != NULL ? cause : ""));
 }
 
@@ -105,7 +106,8 @@ failures_of_tick(const ZklRecord *record)
 static bool
 limit_has_skipped_tick(const ZklRecord *record)
 {
-	return !record->unreported && record->tried == 0 && record->tried_tick == record->tick && record->skipped_to == record->tick;
+	return !record->unreported && record->tried == 0 && record->tried_tick == record->tick &&
+		record->skipped_to == record->tick;
 }
 
 static void
@@ -195,7 +197,8 @@ zkl_status_is_delayed(const ZklRecord *record, int64_t tick, int64_t now)
 {
 	int64_t		failed_at;
 
-	if (record->retry_delay == 0 || record->failures == 0 || record->tick != tick || record->started_at == ZKL_CALENDAR_NONE)
+	if (record->retry_delay == 0 || record->failures == 0 || record->tick != tick ||
+		record->started_at == ZKL_CALENDAR_NONE)
 		return false;
 	failed_at = zkl_later(record->started_at + record->duration, record->found_dead_at);
 	return now - failed_at < record->retry_delay && !zkl_status_is_future(failed_at, now);
@@ -209,8 +212,9 @@ zkl_status_enforce_limit(ZklRecord *record)
 	if (record->max_attempts == 0 || failures < record->max_attempts || record->unreported ||
 		(record->tick <= zkl_later(record->last_tick, zkl_status_excluded(record)) && record->tick != record->added))
 		return false;
-	zkl_status_note(record, zkl_status_format(ZKL_LIMIT_TEXT "%" PRId64 " failed attempt%s" ZKL_CAUSE_TEXT "%s", failures,
-											  failures == 1 ? "" : "s", record->error), record->error_at);
+	zkl_status_note(record,
+					zkl_status_format(ZKL_LIMIT_TEXT "%" PRId64 " failed attempt%s" ZKL_CAUSE_TEXT "%s", failures,
+									  failures == 1 ? "" : "s", record->error), record->error_at);
 	record->skipped_to = record->tick;
 	record->added = ZKL_CALENDAR_NONE;
 	record->tried = 0;
@@ -226,12 +230,14 @@ zkl_status_has_added(const ZklRecord *record)
 void
 zkl_status_settle_added(ZklRecord *record)
 {
-	bool		later_tick_failed = record->tick > record->added && record->error_token != 0 && record->error_token == record->token;
+	bool		later_tick_failed = record->tick > record->added && record->error_token != 0 &&
+		record->error_token == record->token;
 
 	if (record->added == ZKL_CALENDAR_NONE || zkl_status_has_added(record))
 		return;
 	if (record->last_tick != record->added && !later_tick_failed)
-		zkl_status_note(record, "a later tick has passed the added tick, which was not done", zkl_later(record->started_at, record->added));
+		zkl_status_note(record, "a later tick has passed the added tick, which was not done",
+						zkl_later(record->started_at, record->added));
 	record->added = ZKL_CALENDAR_NONE;
 }
 
@@ -281,7 +287,8 @@ zkl_status_started(const ZklRecord *record)
 int64_t
 zkl_status_excluded(const ZklRecord *record)
 {
-	return record->first_at == ZKL_CALENDAR_NONE ? record->skipped_to : zkl_later(record->skipped_to, record->first_at - 1);
+	return record->first_at == ZKL_CALENDAR_NONE ? record->skipped_to :
+		zkl_later(record->skipped_to, record->first_at - 1);
 }
 
 bool
@@ -315,7 +322,8 @@ zkl_status_is_off_schedule(const ZklRecord *record, const ZklCalendar *calendar,
 	ZklProgress progress = {.last = last_tick, .unfinished = ZKL_CALENDAR_NONE, .skipped_to = record->skipped_to};
 
 	/* This verdict does not depend on the current time. */
-	return zkl_calendar_plan(calendar, &progress, false, ZKL_CALENDAR_NONE, ZKL_CALENDAR_NONE).verdict == ZKL_VERDICT_OFF_SCHEDULE;
+	return zkl_calendar_plan(calendar, &progress, false, ZKL_CALENDAR_NONE,
+							 ZKL_CALENDAR_NONE).verdict == ZKL_VERDICT_OFF_SCHEDULE;
 }
 
 /* Returns why the job cannot make progress although no attempt may have failed, or NULL. */
@@ -332,15 +340,18 @@ find_obstacle(const ZklRecord *record, const ZklCalendar *calendar, int64_t now)
 		return "ticks are skipped up to a future time; correct the clocks, and call zk_job_skip with a past time";
 	if (calendar != NULL && zkl_status_is_off_schedule(record, calendar, record->last_tick))
 		return "the last tick is not in the schedule; reset it to a tick, or skip it";
-	if (record->unreported && record->attempt_timeout > 0 && now - record->started_at > record->attempt_timeout + TIMEOUT_GRACE)
-		return "the attempt is past its timeout and keeps the lock; check whether its commit waits for a synchronous standby";
+	if (record->unreported && record->attempt_timeout > 0 &&
+		now - record->started_at > record->attempt_timeout + TIMEOUT_GRACE)
+		return "the attempt is past its timeout and keeps the lock; "
+			"check whether its commit waits for a synchronous standby";
 	return NULL;
 }
 
 static bool
 is_overdue(const ZklRecord *record, const ZklCalendar *calendar, int64_t now)
 {
-	int64_t		waiting = zkl_status_has_added(record) ? record->added : zkl_calendar_next(calendar, zkl_status_position(record));
+	int64_t		waiting = zkl_status_has_added(record) ? record->added :
+		zkl_calendar_next(calendar, zkl_status_position(record));
 
 	if (record->unreported && waiting == record->tick)
 		waiting = zkl_calendar_next(calendar, waiting);
@@ -355,7 +366,8 @@ zkl_status_state(const ZklRecord *record, const ZklCalendar *calendar, int64_t n
 	if (record == NULL)
 		return state;
 	state.reason = find_obstacle(record, calendar, now);
-	state.stalled = calendar != NULL && state.reason == NULL && !record->paused && !record->unreported && is_overdue(record, calendar, now);
+	state.stalled = calendar != NULL && state.reason == NULL && !record->paused && !record->unreported &&
+		is_overdue(record, calendar, now);
 	if (!zkl_record_is_scheduled(record))
 		state.name = "";
 	else if (record->paused)
