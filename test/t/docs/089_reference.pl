@@ -156,7 +156,7 @@ my %code = map { /^(\w{5})\s+\w\s+ERRCODE_(\w+)\s+(\w+)/ ? ($2 => "$1 $3") : () 
 my %own;
 $own{$1} = "$2 " . lc $1 while $source =~ /^#define ZKL_ERRCODE_(\w+)\s+MAKE_SQLSTATE\(([^)]*)\)/mg;
 s/[', ]+(?=.* )//g foreach values %own;
-my %raised = map { $_ => 1 } $source =~ /\b((?:ZKL_)?ERRCODE_[A-Z]\w+)/g;
+my %raised = map { $_ => 1 } $source =~ /\b((?:ZKL_)?ERRCODE_(?!TO_CATEGORY)[A-Z]\w+)/g;
 my @raised = map { (/^ZKL_ERRCODE_(\w+)/ ? $own{$1} : $code{s/^ERRCODE_//r}) // die "no code for $_" } sort keys %raised;
 my @codes = ($reference =~ /^### (ZK\d{3} \w+)$/mg, map { "$_->[0] $_->[1]" } table_rows($reference, 'code'));
 # The remaining codes are listed without their names.
