@@ -8,7 +8,7 @@ use warnings;
 use IO::Socket::INET;
 use Test::More;
 use Time::HiRes qw(time);
-use ZkBatchRig qw(start_rig stop_rig caller_session run call_of batch tables ids await hold_at await_hold remote_transactions set_standby);
+use ZkBatchRig qw(start_rig stop_rig caller_session run call_of batch tables ids await hold_at await_hold remote_transactions set_standby trigger);
 use ZkTest;
 
 my ($home, $far) = start_rig("wal_level = replica\nmax_wal_senders = 4");
@@ -80,7 +80,7 @@ foreach my $hang (sort keys %hangs)
 	foreach my $case ([ 'a cancel', qr/ERROR:  57014.*destination table "item" on server/s ], [ 'a lost lock', qr/ERROR:  ZK001/ ], [ 'the timeout', qr/ERROR:  ZK001/ ])
 	{
 		my ($cause, $error) = @$case;
-		my $answer;
+		my ($answer, $committed);
 		my $in_time = ever_faster_than(1, sub {
 			my ($job, $end) = $hangs{$hang}->($cause eq 'the timeout' ? q{'4 s'} : undef);
 			my $start = $cause eq 'the timeout' ? $called_at + 4 : time;
@@ -90,13 +90,14 @@ foreach my $hang (sort keys %hangs)
 			my $seconds = time - $start;
 			$end->();
 			all_gone();
+			$committed .= ids('archive') . run('live', 'SELECT 1 WHERE NOT EXISTS (TABLE item)') if $hang ne 'connecting';
 			return $seconds;
 		});
 		ok($in_time, "$hang: $cause ends the call within a second, and its connections");
 		like($answer, $error, "$hang: $cause is the error");
+		is($committed, '', "$hang: the abandoned transactions have not committed") if $hang ne 'connecting';
 	}
 }
-is(ids('archive'), '', 'no abandoned transaction has committed');
 
 # Between chunks
 foreach my $from (qw(live here))
@@ -132,14 +133,38 @@ start_job($sessions{locked}, call_of('purge', table => 'locked'));
 start_job($sessions{slow}, call_of('purge', table => 'slow', more => q{chunk_rows => 1, chunk_delay => '21 s'}));
 like($sessions{locked}->wait, qr/55P03: source table "locked" on server "live"/, 'a wait for a lock is limited');
 run('live', 'COMMIT');
-like($sessions{silent}->wait(180), $home->pg_version < 17 ? qr/08001: source table "item" on server "silent".*timeout expired/s : qr/"silent" has not completed a step/,
-	'so is connecting');
+like($sessions{silent}->wait(180), qr/08001: source table "item" on server "silent".*timeout expired/s, 'so is connecting');
 like($sessions{standby}->wait(180), qr/57014: destination table "item" on server "archive" has not completed a step of the batch within 60 seconds/, 'and a chunk');
 is(ids('here', '(SELECT id FROM item FOR UPDATE NOWAIT) s'), '1 2 3 4', 'which leaves its rows in the source, unlocked');
 like(run('here', "SELECT last_error FROM zk_jobs WHERE name = '$job'"), qr/destination table "item" on server "archive"/, 'zk_jobs names the side and the table');
 like($sessions{slow}->wait(180), qr/purged 2 rows of .* so far.*purged 4 rows of source table "slow" on server "live"\n.*^done/ms,
 	'a longer call reports its progress, and has no limit');
 set_standby($far, '');
+
+# The first host never answers a SYN, because its queue of connections is full.
+my $dead = IO::Socket::INET->new(LocalAddr => '127.0.0.1', Listen => 1) or die "cannot listen: $!";
+my @queued;
+while (my $connection = IO::Socket::INET->new(PeerAddr => '127.0.0.1', PeerPort => $dead->sockport, Timeout => 1)) { push @queued, $connection; }
+run('here', "CREATE SERVER pair FOREIGN DATA WRAPPER dblink_fdw
+		OPTIONS (host '127.0.0.1,127.0.0.1', port '@{[ $dead->sockport ]},@{[ $far->port ]}', dbname 'live', connect_timeout '2');
+	CREATE USER MAPPING FOR batch SERVER pair OPTIONS (user 'batch', password 'secret'); GRANT USAGE ON FOREIGN SERVER pair TO batch");
+tables(live => $filled);
+like(batch('purge', from => 'pair'), qr/purged 4 rows/, 'a batch reaches the second host');
+
+SKIP:
+{
+	skip 'transaction_timeout needs PostgreSQL 17', 3 if $home->pg_version < 17;
+	my $limit = q{SET transaction_timeout = '2 s'};
+	foreach my $from (qw(live here))
+	{
+		tables($from => $filled, archive => $plain);
+		like(batch('move', from => $from, more => q{chunk_rows => 2, chunk_delay => '2.5 s'}, before => $limit), qr/moved 4 rows/,
+			"transaction_timeout does not limit a call from $from, or its delay");
+	}
+	tables(live => "$filled; " . trigger('AFTER DELETE', 'PERFORM pg_sleep(600); RETURN NULL'));
+	like($session->query("SELECT zk_lock_acquire('limit'); $limit;" . call_of('purge', more => q{resource => 'limit'})), qr/25P04/, 'but a chunk');
+	$session = caller_session();
+}
 
 # A copy from a standby
 tables(live => $filled, here => $plain);
