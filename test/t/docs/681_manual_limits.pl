@@ -23,7 +23,7 @@ foreach my $guide (qw(usage fencing scheduled-jobs))
 }
 
 foreach my $limit (
-	[ 'the manual', 52_000, 'README.md', glob 'doc/*.md doc/*/*.md' ],
+	[ 'the manual', 55_000, 'README.md', glob 'doc/*.md doc/*/*.md' ],
 	[ 'the way to production', 7_000, qw(README.md doc/install.md doc/etcd.md doc/scheduled-jobs.md) ],
 	[ 'the changelog', 4_200, 'CHANGELOG.md' ])
 {

@@ -77,20 +77,21 @@ END
 	return;
 }
 
-# Runs a block's procedure, and returns the result of a query in the source and in the destination.
+# Runs a block's procedure, or else its statements, and returns the result of a query in the source and in the destination.
 sub result_of
 {
 	my ($block, $query) = @_;
 	my ($procedure) = guide($block) =~ /PROCEDURE (\w+)/;
+	my $definition = $procedure ? "DROP PROCEDURE IF EXISTS $procedure;\n" . guide($block) : '';
+	my $command = $procedure ? "CALL $procedure($tick)" : guide($block) =~ s/\$1/timestamptz $tick/gr;
 	new_tables();
 	$node->safe_psql('postgres', <<"END", extra_params => [qw(-U batch)]);
 DROP FOREIGN TABLE src.item, dst.item;
 IMPORT FOREIGN SCHEMA public LIMIT TO (item) FROM SERVER live INTO src;
 IMPORT FOREIGN SCHEMA public LIMIT TO (item) FROM SERVER archive INTO dst;
-DROP PROCEDURE IF EXISTS $procedure;
-@{[ guide($block) ]}
+$definition
 SET timezone = 'Asia/Tokyo';
-CALL zk_job_run('$block/types', \$\$CALL $procedure($tick)\$\$, '1 year', '2020-01-01', 'UTC')
+CALL zk_job_run('$block/types', \$\$$command\$\$, '1 year', '2020-01-01', 'UTC')
 END
 	return join ' / ', map { sql($node, $query, $_) =~ s/\n/ /gr } qw(live archive);
 }
