@@ -5,6 +5,7 @@
 use strict;
 use warnings;
 
+use BenchBatch qw(start_sides stop_sides start_home measure_batch);
 use BenchCost;
 use BenchFenced qw(fenced_forms start_fenced run_fenced);
 use BenchInstructions qw(count_instructions statement_names);
@@ -41,6 +42,29 @@ sub measure_against
 		$_->stop foreach @servers;
 		compare_fenced($coordinator, $bin) if $is_wanted->('fenced');
 	}
+	compare_batches($bin) if $is_wanted->('batch');
+	return;
+}
+
+# The batch procedures need version 1.7.
+sub compare_batches
+{
+	my ($bin) = @_;
+	start_sides();
+	my @homes = map { start_home(ensemble($coordinators[0], 1), $_) } undef, $bin;
+	my @cases = (
+		[ 'a moved row', 'us', move => 50_000 ],
+		[ 'a moved row, at a round trip of 2 ms', 'us', move => 50_000, way => 'far' ],
+		[ 'a moved event', 'us', move => 20_000, shape => 'event' ],
+		[ "a copied row that is present: the destination's CPU time", 'cpu_destination', again => 50_000 ],
+		[ 'a purged row: CPU time', 'cpu', purge => 100_000 ]);
+	foreach my $case ($homes[1]->query(q{SELECT to_regproc('zk_batch_move')}) ne '' ? @cases : ())
+	{
+		my ($what, $field, @arguments) = @$case;
+		compare($what, both($what, sub { return measure_batch($_[0], @arguments) }, @homes), $field);
+	}
+	$_->stop foreach @homes;
+	stop_sides();
 	return;
 }
 
