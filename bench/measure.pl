@@ -20,6 +20,7 @@ use strict;
 use warnings;
 
 use IO::Handle;
+use BenchControls qw(note_work time_fixed_work noise);
 use BenchCost;
 use BenchMeasure;
 use BenchPage;
@@ -67,6 +68,7 @@ foreach my $name ($opt{against} ? () : map { $sections[ 2 * $_ ] } 0 .. @section
 	next if @wanted && !grep { $_ eq $name } @wanted;
 	require "./bench/sections/$name.pl";
 	stage($name);
+	note_work(time_fixed_work());
 	main->can("section_$name")->();
 }
 if ($opt{plots})
@@ -76,4 +78,11 @@ if ($opt{plots})
 }
 stop_ensembles();
 write_pages(plots => $opt{plots}, details => $full || $opt{against});
+
+# bench/run writes no page after this exit code.
+if ($opt{plots} && noise())
+{
+	print STDERR "the machine is noisy: $_\n" foreach noise();
+	exit 3;
+}
 exit(regressions() ? 1 : 0);

@@ -17,6 +17,7 @@ use IPC::Open2;
 use List::Util qw(max);
 use POSIX ();
 use Time::HiRes qw(time);
+use BenchControls qw(note_echo);
 use BenchRuns;
 
 # Start a relay to a local port. Return its process ID and its own port.
@@ -62,7 +63,9 @@ sub calibrate
 {
 	my ($wanted) = @_;
 	my $delay = POSIX::lround(max(0.8 * $wanted, 2 * $wanted - round_trip($wanted)));
-	return ($delay, round_trip($delay));
+	my $measured = round_trip($delay);
+	note_echo($wanted, $measured);
+	return ($delay, $measured);
 }
 
 sub new
