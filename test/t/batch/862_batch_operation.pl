@@ -45,8 +45,10 @@ sub stop_destination
 	my $job = start_job($session, call_of('move'), $timeout);
 	await_hold('live');
 	kill 'STOP', my $pid = backend_in('archive');
+	my $client = sprintf '%04X', run('live', "SELECT client_port FROM pg_stat_activity WHERE pid = $pid");
 	$release->();
-	await('the deletion', sub { $session->answered || run('live', q{SELECT state FROM pg_stat_activity WHERE usename = 'batch' AND datname = 'live'}) =~ /idle/ });
+	await('a message that the destination does not read',
+		sub { $session->answered || PostgreSQL::Test::Utils::slurp_file('/proc/net/tcp') =~ /:$client 01 \w+:(?!0{8})/ });
 	return ($job, sub { kill 'CONT', $pid });
 }
 
