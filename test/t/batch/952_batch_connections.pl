@@ -1,0 +1,80 @@
+# A batch works behind PgBouncer in transaction mode, and finds its socket among many descriptors.
+#
+# Either coordinator will do.
+
+use strict;
+use warnings;
+
+use IO::Socket::INET;
+use POSIX ();
+use PostgreSQL::Test::Utils qw(append_to_file);
+use Test::More;
+use ZkBatchRig qw(start_rig stop_rig session_in caller_session run call_of batch tables await);
+use ZkTest;
+
+my ($program) = grep { -x } map { "$_/pgbouncer" } (split /:/, $ENV{PATH}), '/usr/sbin';
+plan skip_all => 'no pgbouncer (package pgbouncer)' unless $program;
+
+my (undef, $far) = start_rig("max_files_per_process = 64\nwork_mem = 64kB");
+my $plain = 'CREATE TABLE item (id int PRIMARY KEY)';
+sub count_in { my ($place, $table) = @_; return run($place, "SELECT count(*) FROM $table"); }
+
+# With round robin, successive transactions get different connections.
+my $dir = PostgreSQL::Test::Utils::tempdir_short();
+my $port = PostgreSQL::Test::Cluster::get_free_port();
+append_to_file("$dir/users", qq{"batch" "secret"\n});
+append_to_file("$dir/ini", <<"END");
+[databases]
+* = host=127.0.0.1 port=@{[ $far->port ]}
+[pgbouncer]
+listen_addr = 127.0.0.1
+listen_port = $port
+unix_socket_dir = $dir
+auth_type = scram-sha-256
+auth_file = $dir/users
+pool_mode = transaction
+server_round_robin = 1
+END
+my $pooler = fork // die "fork: $!";
+if ($pooler == 0)
+{
+	open STDOUT, '>', "$dir/log" or POSIX::_exit(127);
+	open STDERR, '>&', \*STDOUT or POSIX::_exit(127);
+	exec $program, "$dir/ini" or POSIX::_exit(127);
+}
+END { local $? = $?; kill 'KILL', $pooler if $pooler; }
+await('pgbouncer', sub { -S "$dir/.s.PGSQL.$port" });
+run('here', "ALTER SERVER $_ OPTIONS (SET port '$port')") foreach qw(live archive);
+
+# Each list has more than one page, and exceeds work_mem.
+my $tables = "$plain; CREATE TABLE other (LIKE item INCLUDING ALL)";
+tables(archive => $tables, live => "$tables; INSERT INTO item SELECT generate_series(1, 25000); INSERT INTO other SELECT -id FROM item");
+my $second = caller_session();
+run($second, q{SELECT zk_lock_acquire('second')});
+$second->send(call_of('copy', table => 'other', more => q{resource => 'second'}));
+like(batch('move'), qr/moved 25000 rows/, 'a move behind the pooler');
+like($second->wait, qr/copied 25000 rows/, 'and a copy beside it');
+is(join(' ', count_in('live', 'item'), map { count_in('archive', $_) } qw(item other)), '0 25000 25000', 'take all their rows');
+
+run('live', 'CREATE TABLE note (id int REFERENCES other); INSERT INTO note VALUES (-7)');
+like(batch('purge', table => 'other'), qr/ERROR:  23503: .*left 1 row/, 'a purge finds its bad row there');
+is(run($second, q{SELECT sum(n) FROM generate_series(1, 5) i,
+	links.dblink('live', 'SELECT count(*) FROM pg_cursors -- ' || i) c (n int)}), 0, 'no cursor is left');
+is(run('here', 'SELECT count(*) FROM pg_ls_tmpdir()'), 0, 'nor a temporary file');
+$second->quit;
+
+# This server accepts the connection and never answers. Only the cancel can end the call.
+my $listener = IO::Socket::INET->new(LocalAddr => '127.0.0.1', Listen => 1) or die "cannot listen: $!";
+run('here', "ALTER SERVER live OPTIONS (SET port '@{[ $listener->sockport ]}', ADD connect_timeout '0');
+	CREATE USER MAPPING FOR CURRENT_USER SERVER live");
+my $crowded = session_in('here');
+run($crowded, "LOAD '" . shared_library('descriptors') . q{'; SELECT zk_lock_acquire('crowded')});
+$crowded->send(call_of('purge', more => q{resource => 'crowded'}));
+my $connection = $listener->accept;
+run('here', 'SELECT pg_cancel_backend(' . $crowded->backend . ')');
+like($crowded->wait, qr/ERROR:  57014: canceling statement/, 'a cancel ends connecting with a high descriptor');
+close $connection;
+$crowded->quit;
+
+stop_rig();
+done_testing();
