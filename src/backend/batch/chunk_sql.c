@@ -175,11 +175,13 @@ has_key(const ZklTable *table, const char *alias, const ZklTable *source)
  * - A range has a fixed estimate. An index on only that column therefore never looks as good as the key's,
  *   even if the statistics say that its values are unique.
  *
- * Within the key's index, the first column needs "= ANY", because a range would not end the scan.
+ * Before PostgreSQL 17, "= ANY" bounds an ordered scan only in the first column, and a range only in the last.
+ * With "is_ordered", the columns between them therefore have "=".
  */
 static char *
-has_key_by_index(const ZklTable *table, const char *alias, const ZklTable *source)
+has_key_by_index(const ZklTable *table, const char *alias, const ZklTable *source, bool is_ordered)
 {
+	const char *equal = "{column} {equals} {value}";
 	const char *any = "{column} {equals} ANY (ARRAY[{value}])";
 	const char *range = "{column} {at_least} {value} AND {column} {at_most} {value}";
 	StringInfo	sql = makeStringInfo();
@@ -187,12 +189,18 @@ has_key_by_index(const ZklTable *table, const char *alias, const ZklTable *sourc
 	for (int i = 0; i < table->nkeys; i++)
 	{
 		const ZklColumn *column = zkl_column_at(table, i);
-		bool		is_last = i == table->nkeys - 1;
+		bool		is_last = i > 0 && i == table->nkeys - 1;
+		const char *template = any;
 
-		if (column->has_array_type && (i == 0 || !is_last || table->is_partitioned))
+		if (is_last)
+			template = range;
+		else if (!column->has_array_type || (i > 0 && is_ordered))
+			template = equal;
+		zkl_append_item(sql, " AND ", compare_key(template, column, alias, source));
+
+		/* A range selects no hash partition. */
+		if (is_last && table->is_partitioned && column->has_array_type)
 			zkl_append_item(sql, " AND ", compare_key(any, column, alias, source));
-		if (!column->has_array_type || (i > 0 && is_last))
-			zkl_append_item(sql, " AND ", compare_key(range, column, alias, source));
 	}
 	return sql->data;
 }
@@ -214,7 +222,8 @@ zkl_chunk_lookup(const ZklTable *table, const ZklTable *source)
 
 		zkl_append_item(order, ", ", psprintf("%s%s %s", key_column(column, "t"), column->collate, column->order));
 	}
-	return psprintf("FROM %s t WHERE %s ORDER BY %s", table->name, has_key_by_index(table, "t", source), order->data);
+	return psprintf("FROM %s t WHERE %s ORDER BY %s",
+					table->name, has_key_by_index(table, "t", source, true), order->data);
 }
 
 /*
@@ -230,7 +239,7 @@ zkl_chunk_join(const ZklTable *table, char **condition)
 		*condition = has_key(table, table->name, table);
 		return zkl_chunk_rows(table->nkeys);
 	}
-	*condition = has_key_by_index(table, table->name, table);
+	*condition = has_key_by_index(table, table->name, table, false);
 	return unnest_columns(table->nkeys, visible_array);
 }
 

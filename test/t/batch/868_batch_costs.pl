@@ -71,6 +71,19 @@ foreach my $key ('id, tenant', 'tenant, id')
 	reads_little("such a source", 'purge', 'live', sub { return (live => $others->(@_) . "; $rows") });
 }
 
+# The entries that a scan skips inside an index count only as pages.
+foreach my $other (qw(tenant device id))
+{
+	my $table = "CREATE TABLE item (tenant int, device int, id int, PRIMARY KEY (tenant, device, id)); CREATE INDEX ON item ($other)";
+	my $pages = q{SELECT sum(idx_blks_hit + idx_blks_read) FROM pg_statio_user_indexes WHERE schemaname = 'app'};
+	tables(archive => $table, live => "$table; INSERT INTO item SELECT 1, n % 2, n FROM generate_series(1, 20000) n; ANALYZE item");
+	reads_in('live');
+	my $before = run('live', $pages);
+	batch('move', where => 'id <= 600');
+	reads_in('live');
+	cmp_ok(run('live', $pages) - $before, '<=', 10 * 600, "the pages of a key of three columns, beside an index on $other");
+}
+
 my $plain = 'CREATE TABLE item (id int PRIMARY KEY)';
 foreach my $action ('CASCADE', 'SET NULL')
 {
