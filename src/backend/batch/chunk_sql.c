@@ -230,11 +230,16 @@ zkl_chunk_lookup(const ZklTable *table, const ZklTable *source)
  * For ten keys, the planner uses the index of an ordinary table. For a partitioned table, it expects each key
  * to visit every partition, and would rather read them all. With only nested loops to choose from, and the
  * true number of keys, it uses their indexes.
+ *
+ * A subquery can make the planner begin with the rows that meet the condition. A nested loop would then compare
+ * each of them with each key, so the hash join must remain possible.
  */
 char *
-zkl_chunk_join(const ZklTable *table, char **condition)
+zkl_chunk_join(const ZklSide *source, char **condition)
 {
-	if (table->is_keyless || !(table->is_partitioned || table->has_rival_index))
+	const ZklTable *table = &source->table;
+
+	if (source->has_subquery || table->is_keyless || !(table->is_partitioned || table->has_rival_index))
 	{
 		*condition = has_key(table, table->name, table);
 		return zkl_chunk_rows(table->nkeys);

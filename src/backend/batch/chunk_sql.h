@@ -44,10 +44,10 @@ extern char *zkl_chunk_values(int ncolumns);
 extern char *zkl_chunk_lookup(const ZklTable *table, const ZklTable *source);
 
 /*
- * Returns a chunk of keys as an item of FROM, and in "condition" what joins it with the table, which has no
- * alias. The join reads only the rows with those keys, and needs no planner setting for that.
+ * Returns a chunk of keys as an item of FROM, and in "condition" what joins it with the source's table, which
+ * has no alias. The join needs no planner setting.
  */
-extern char *zkl_chunk_join(const ZklTable *table, char **condition);
+extern char *zkl_chunk_join(const ZklSide *source, char **condition);
 
 /* Returns the text of a column of "t", as a chunk has it. The expression needs the neutral settings. */
 extern char *zkl_chunk_text_of(const ZklColumn *column);

@@ -63,7 +63,7 @@ static void
 report_changed_rows(const ZklBatch *batch)
 {
 	int64		changed = batch->counts.changed;
-	bool		has_subquery = zkl_has_subquery(batch->request->condition);
+	bool		has_subquery = batch->request->has_subquery;
 	const char *hint = "Each chunk checks the condition again. It must not depend on rows that the batch deletes.";
 
 	ereport(has_subquery ? WARNING : NOTICE,

@@ -45,6 +45,7 @@ zkl_batch_create(const ZklBatchRequest *request)
 	init_side(source, &batch->source_link, "source", request->source_table, request->source);
 	source->date_order = request->date_order;
 	source->interval_style = request->interval_style;
+	source->has_subquery = request->has_subquery;
 	source->uses = ZKL_USE_READ;
 	if (request->deletes)
 		source->uses |= ZKL_USE_DELETE;

@@ -100,11 +100,22 @@ table_argument(FunctionCallInfo fcinfo, int argno)
 	return NameListToQuotedString(textToQualifiedNameList(PG_GETARG_TEXT_PP(argno)));
 }
 
+/* Is this word, in any case, the first one of the text? */
+static bool
+begins_with_word(const char *text, const char *word)
+{
+	size_t		length = strlen(word);
+
+	if (pg_strncasecmp(text, word, length) != 0)
+		return false;
+	return !isalnum((unsigned char) text[length]) && text[length] != '_';
+}
+
 /*
  * The condition becomes a part of several statements, in parentheses, and must not reach beyond them. Only
- * its tokens are checked, because the source can have a newer grammar.
+ * its tokens are checked, because the source can have a newer grammar. Returns true if it has a subquery.
  */
-static void
+static bool
 check_condition(const char *condition)
 {
 	core_yy_extra_type extra;
@@ -114,6 +125,7 @@ check_condition(const char *condition)
 	int			token;
 	int			tokens = 0;
 	int			depth = 0;
+	bool		has_subquery = false;
 
 	while (depth >= 0 && (token = core_yylex(&value, &at, scanner)) != 0 && token != ';')
 	{
@@ -123,6 +135,7 @@ check_condition(const char *condition)
 					 errmsg("the condition of a batch cannot have parameters"),
 					 errhint("Put the value into the text, as in format('at < %%L::timestamptz', $1).")));
 		depth += (token == '(') - (token == ')');
+		has_subquery |= begins_with_word(condition + at, "select") || begins_with_word(condition + at, "table");
 		tokens++;
 	}
 	scanner_finish(scanner);
@@ -131,6 +144,7 @@ check_condition(const char *condition)
 				(errcode(ERRCODE_SYNTAX_ERROR),
 				 errmsg("the condition of a batch must be one expression"),
 				 errhint("Specify the text that would follow WHERE, with balanced parentheses and no semicolon. For all rows, specify 'true'.")));
+	return has_subquery;
 }
 
 /* Makes the position of an error refer to the condition. */
@@ -232,7 +246,7 @@ read_arguments(FunctionCallInfo fcinfo, const Options *options, ZklBatchRequest 
 
 	request->condition = context.arg = text_to_cstring(PG_GETARG_TEXT_PP(ARG_CONDITION));
 	error_context_stack = &context;
-	check_condition(request->condition);
+	request->has_subquery = check_condition(request->condition);
 	error_context_stack = context.previous;
 	request->date_order = date_order_of(request->condition);
 

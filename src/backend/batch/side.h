@@ -38,6 +38,7 @@ typedef struct ZklSide
 	ZklLink    *link;			/* two tables of one database share it */
 	const char *date_order;		/* replaces that of DateStyle, unless NULL */
 	const char *interval_style; /* replaces IntervalStyle, unless NULL */
+	bool		has_subquery;	/* the condition of a source */
 	bool		waits_briefly;	/* for the locks of a deletion */
 	bool		checks_client;	/* the other server can check during a
 								 * statement that the batch is still there */

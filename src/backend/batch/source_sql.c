@@ -13,7 +13,6 @@
 #include "postgres.h"
 
 #include "utils/builtins.h"
-#include "utils/formatting.h"
 
 #include "backend/batch/chunk_sql.h"
 #include "backend/batch/foreign_keys.h"
@@ -343,7 +342,7 @@ build_purge(const Builder *builder)
 	const ZklColumn *key = zkl_column_at(table, 0);
 	char	   *rows = psprintf("USING %s WHERE %s", builder->chunk, builder->match);
 
-	if (table->nkeys == 1 && key->has_array_type && !table->is_partitioned)
+	if (table->nkeys == 1 && key->has_array_type && !table->is_partitioned && !builder->source->has_subquery)
 		rows = zkl_fill("WHERE {table}.{column}::{type} {equals} ANY ({keys}{collate}) AND {condition}",
 						"table", table->name,
 						"column", key->name,
@@ -359,23 +358,15 @@ build_purge(const Builder *builder)
 					NULL);
 }
 
-bool
-zkl_has_subquery(const char *condition)
-{
-	char	   *lower = asc_tolower(condition, strlen(condition));
-
-	return strstr(lower, "select") != NULL || strstr(lower, "(table ") != NULL;
-}
-
 /*
  * Returns the condition for the rows of a chunk. If the planner expected few matches, it could search for them
  * instead of looking up the keys, and would read all remaining rows each time. CASE hides the condition from it.
  * A condition with a subquery does without that, because it would also prevent a join with the subquery.
  */
 static char *
-condition_for_chunk(const char *condition)
+condition_for_chunk(const ZklSide *source, const char *condition)
 {
-	if (zkl_has_subquery(condition))
+	if (source->has_subquery)
 		return psprintf("(%s\n)", condition);
 	return psprintf("CASE WHEN (%s\n) THEN true ELSE false END", condition);
 }
@@ -391,8 +382,8 @@ zkl_source_sql(const ZklSide *source, bool copies, const char *condition)
 	builder.check_cases = makeStringInfo();
 	builder.take_cases = makeStringInfo();
 	builder.all = psprintf("FROM %s WHERE (%s\n)", table->name, condition);
-	builder.condition = condition_for_chunk(condition);
-	builder.chunk = zkl_chunk_join(table, &join);
+	builder.condition = condition_for_chunk(source, condition);
+	builder.chunk = zkl_chunk_join(source, &join);
 	builder.match = psprintf("%s AND %s", join, builder.condition);
 
 	sql->list = build_list(&builder);

@@ -74,7 +74,4 @@ extern void zkl_refuse_hazard(const ZklSide *source, const ZklHazard *hazard);
 /* Returns the hazard of rows to which "referrer" refers. */
 extern ZklHazard *zkl_referrer_hazard(const ZklTable *table, const char *referrer);
 
-/* Does the condition look as if it had a subquery? No safety depends on the result. */
-extern bool zkl_has_subquery(const char *condition);
-
 #endif							/* ZKL_BATCH_SOURCE_SQL_H */

@@ -29,6 +29,7 @@ typedef struct ZklBatchRequest
 	const char *source_table;	/* a name, in the syntax of SQL */
 	const char *destination_table;
 	const char *condition;
+	bool		has_subquery;	/* the condition. No safety depends on that */
 	const char *date_order;		/* in which the caller prints dates; NULL for
 								 * ISO */
 	const char *interval_style; /* the caller's; NULL for the default */

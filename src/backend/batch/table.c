@@ -67,7 +67,7 @@ enum
  * each partition of a referring table has a row of its own.
  *
  * Reading ctid needs a privilege on the whole table. Under a deferrable key, the batch deletes by key anyway,
- * because that shows a second row with the key.
+ * because that shows a second row with the key. It also does so for a subquery; see zkl_chunk_join().
  */
 static const char *const read_facts =
 "SELECT format('%s.%I', c.relnamespace::regnamespace, c.relname), "
@@ -121,7 +121,7 @@ describe_whole(ZklSide *side)
 	facts = rows->values[0];
 	table->name = facts[TABLE_NAME];
 	table->is_partitioned = zkl_is_true(facts[TABLE_IS_PARTITIONED]);
-	table->has_places = zkl_is_true(facts[TABLE_HAS_PLACES]);
+	table->has_places = zkl_is_true(facts[TABLE_HAS_PLACES]) && !side->has_subquery;
 	table->is_referred_to = zkl_is_true(facts[TABLE_IS_REFERRED_TO]);
 	table->refers_to_itself = zkl_is_true(facts[TABLE_REFERS_TO_ITSELF]);
 	table->has_delete_triggers = zkl_is_true(facts[TABLE_HAS_DELETE_TRIGGERS]);

@@ -57,9 +57,25 @@ sub by_hash
 }
 reads_little('partitions by day', $_, 'live', sub { return (live => by_day(@_), archive => $dated) }) foreach qw(purge move copy);
 reads_little('partitions by hash', 'purge', 'live', sub { return (live => by_hash(@_)) });
-reads_little('partitions and a subquery', 'purge', 'live',
-	sub { return (live => by_day(@_) . '; CREATE TABLE old (id int PRIMARY KEY); INSERT INTO old SELECT generate_series(1, 600); ANALYZE old') },
-	where => 'id IN (SELECT id FROM old)');
+reads_little('the word "select" in a constant', 'purge', 'live', sub { return (live => by_day(@_)) },
+	where => q{id <= 600 AND v IS DISTINCT FROM 'selected'});
+
+# Half of the rows have one parent, so the planner expects far too few. A nested loop would compare each with each key.
+tables(live => <<'END');
+CREATE TABLE parent AS SELECT 1 AS id;
+CREATE TABLE item (id int PRIMARY KEY, parent int) PARTITION BY HASH (id);
+CREATE TABLE even PARTITION OF item FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+CREATE TABLE odd PARTITION OF item FOR VALUES WITH (MODULUS 2, REMAINDER 1);
+CREATE INDEX ON item (parent);
+INSERT INTO item SELECT n, CASE WHEN n % 2 = 0 THEN 1 ELSE n + 1 END FROM generate_series(1, 6000) n;
+ANALYZE item, parent
+END
+run('live', q{ALTER ROLE batch SET session_preload_libraries = auto_explain;
+	ALTER ROLE batch SET auto_explain.log_min_duration = 0; ALTER ROLE batch SET auto_explain.log_analyze = on});
+my $offset = -s $far->logfile;
+like(batch('purge', where => 'parent IN (SELECT id FROM parent)'), qr/purged 3000 rows/, 'partitions and a subquery');
+like(log_since($far, $offset), qr/\A(?!.*Removed by Join Filter: \d{5}).*Delete on/s, 'need no comparison of each row with each key');
+run('live', "ALTER ROLE batch RESET $_") foreach qw(session_preload_libraries auto_explain.log_min_duration auto_explain.log_analyze);
 
 # The statistics say that "tenant" is unique, but the 600 rows share one value of it.
 foreach my $key ('id, tenant', 'tenant, id')
