@@ -136,8 +136,8 @@ names_row(const char *context)
 }
 
 /*
- * Notes the error of a blocked row. Without triggers, a deletion can wait for a row only through a foreign key.
- * That row is a child, so the other rows of the batch do not need its lock.
+ * Notes the error of a blocked row. Outside a trigger's function, a deletion can wait for a row only through a
+ * foreign key. That row is a child, so the other rows of the batch do not need its lock.
  */
 static void
 note_blocker(ZklBatch *batch, ErrorData *error)
@@ -147,7 +147,7 @@ note_blocker(ZklBatch *batch, ErrorData *error)
 	if (blocked->error != NULL)
 		MemoryContextSetParent(blocked->error->assoc_context, CurrentMemoryContext);
 	blocked->error = keep_error(batch, error);
-	blocked->may_be_shared = batch->source.table.may_run_triggers || !names_row(error->context);
+	blocked->may_be_shared = !names_row(error->context) || strstr(error->context, "PL/") != NULL;
 }
 
 /* Leaves the rows with these keys, whose chunk or probe has failed. */

@@ -29,9 +29,27 @@
 #define ZKL_IS_USER_TRIGGER \
 	"NOT EXISTS (SELECT FROM pg_constraint o WHERE o.oid = tgconstraint AND o.contype <> 't')"
 
-/* Does the tree have such a trigger for DELETE? The flag 8 is TRIGGER_TYPE_DELETE. */
+/* Flags of pg_trigger.tgtype. */
+#define ZKL_ON_INSERT		"4"
+#define ZKL_ON_DELETE		"8"
+#define ZKL_ON_UPDATE		"16"
+
+/* Does the tree have a user's trigger for DELETE? */
 #define ZKL_HAS_DELETE_TRIGGERS \
-	"EXISTS (SELECT FROM pg_trigger WHERE tgrelid = ANY (tree) AND tgtype & 8 <> 0 AND " ZKL_IS_USER_TRIGGER ")"
+	"EXISTS (SELECT FROM pg_trigger " \
+	"  WHERE tgrelid = ANY (tree) AND tgtype & " ZKL_ON_DELETE " <> 0 AND " ZKL_IS_USER_TRIGGER ")"
+
+/*
+ * Returns the user's triggers that a statement on the tree can fire. {events} has the statement's flags. A
+ * deletion also deletes or updates the rows that refer to its rows.
+ */
+#define ZKL_FIRED_TRIGGERS(tree) \
+	"WITH RECURSIVE reached (oid, events) AS (SELECT unnest(" tree "), {events} " \
+	"  UNION SELECT conrelid, " ZKL_ON_DELETE " | " ZKL_ON_UPDATE " " \
+	"  FROM reached r JOIN pg_constraint ON confrelid = r.oid " \
+	"  WHERE events & " ZKL_ON_DELETE " <> 0 AND confdeltype IN ('c', 'n', 'd')) " \
+	"SELECT pg_trigger.* FROM reached r JOIN pg_trigger ON tgrelid = r.oid " \
+	"WHERE tgtype & events <> 0 AND " ZKL_IS_USER_TRIGGER
 
 /* The name of a column. quote_ident() depends on the server's keywords, and the two sides compare names. */
 #define ZKL_COLUMN_NAME		"'\"' || replace(attname::text, '\"', '\"\"') || '\"'"

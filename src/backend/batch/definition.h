@@ -66,6 +66,7 @@ typedef struct ZklTable
 	bool		has_delete_triggers;
 	bool		may_run_triggers;	/* its own, or those to which a deletion
 									 * cascades */
+	bool		catches_timeouts;	/* one of those triggers can */
 	int			deadlock_timeout;	/* of the server, in milliseconds */
 	bool		has_counts;		/* track_counts is on */
 	bool		has_temporal_key;	/* WITHOUT OVERLAPS */

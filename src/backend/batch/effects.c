@@ -19,6 +19,7 @@
 #include "postgres.h"
 
 #include "backend/batch/effects.h"
+#include "backend/batch/triggers.h"
 
 #define LOCKS_CURSOR	"zk_batch_locks"
 
@@ -145,28 +146,6 @@ static const char *const declare_locks =
 "    WHEN 'f' THEN mode IN ('AccessExclusiveLock', 'RowExclusiveLock') "
 "    END";
 
-/*
- * Does a trigger that may have run contain DELETE FROM, outside of comments? The search begins with the
- * triggers of the tables in which the transaction has written, and follows the names of the functions that
- * they call. It leaves out zklock's own functions.
- */
-static const char *const search_triggers =
-"WITH RECURSIVE called (oid, code) AS ("
-"  SELECT tgfoid, pg_get_functiondef(tgfoid) "
-"  FROM pg_trigger "
-"  WHERE tgrelid IN (SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock') "
-"    AND (tgtype & 8 <> 0 OR tgrelid <> ALL ('{tree}'::oid[])) "
-"    AND tgenabled <> 'D' "
-"    AND tgfoid IN (SELECT oid FROM pg_proc WHERE oid >= 16384 AND proname !~ '^zk_fence') "
-"  UNION "
-"  SELECT p.oid, pg_get_functiondef(p.oid) "
-"  FROM called, regexp_matches(code, '\"([^\"]+)\"[[:space:]]*[(]|([[:alnum:]_$]+)[[:space:]]*[(]', 'g') m, pg_proc p "
-"  WHERE proname = coalesce(m[1], lower(m[2]))::name "
-"    AND p.oid >= 16384 AND prokind IN ('f', 'p') AND proname !~ '^zk_fence') "
-"SELECT EXISTS (SELECT FROM called "
-"  WHERE regexp_replace(code, '--[^' || chr(10) || ']*|/[*]([^*]|[*]+[^*/])*[*]+/', ' ', 'g') "
-"    ~* '[[:<:]]delete[[:space:]]+from[[:>:]]')";
-
 void
 zkl_effects_begin(const ZklSide *source, ZklEffects *effects)
 {
@@ -191,8 +170,6 @@ zkl_effects_end(const ZklSide *source, ZklEffects *effects)
 static bool
 has_uncounted_deletions(const ZklSide *source, const ZklRows *locked)
 {
-	ZklRows    *deletes;
-
 	if (locked == NULL || locked->nrows == 0)
 		return false;
 	for (int row = 0; row < locked->nrows; row++)
@@ -200,8 +177,7 @@ has_uncounted_deletions(const ZklSide *source, const ZklRows *locked)
 			return true;
 
 	/* The write to a foreign table may have been a mere audit row. */
-	deletes = zkl_side_query(source, 1, zkl_fill(search_triggers, "tree", source->table.tree, NULL));
-	return zkl_is_true(zkl_only_value(deletes));
+	return zkl_triggers_delete(source);
 }
 
 /* Returns by how much a count in a row of effects->after has grown. */

@@ -20,8 +20,9 @@
 
 #define LOCK_TIMEOUT	"10s"
 
-/* The longest wait of a deletion for a lock. */
-#define DELETION_TIMEOUT_MS	100
+/* The longest wait of a deletion for a lock, and the one for a brief try. */
+#define DELETION_TIMEOUT_MS	1000
+#define BRIEF_TIMEOUT_MS	10
 
 #define SET_LOCAL(name, value)	"pg_catalog.set_config('" name "', " value ", true)"
 #define CURRENT(name)			"pg_catalog.current_setting('" name "')"
@@ -236,14 +237,17 @@ zkl_side_abort(const ZklSide *side)
 static int
 deletion_timeout(const ZklSide *side)
 {
-	int			timeout = Min(side->table.deadlock_timeout / 10, DELETION_TIMEOUT_MS);
+	int			timeout = Min(side->table.deadlock_timeout / 5, DELETION_TIMEOUT_MS);
 
 	if (side->waits_briefly)
-		timeout /= 10;
+		timeout = Min(timeout, BRIEF_TIMEOUT_MS);
 	return Max(timeout, 1);
 }
 
-/* The destination keeps the neutral styles, because overwriting compares the texts of rows. */
+/*
+ * The destination keeps the neutral styles, because overwriting compares the texts of rows. A trigger that
+ * catches errors keeps the long timeout. It would otherwise skip its work, such as an audit row, unnoticed.
+ */
 void
 zkl_side_select(const ZklSide *side, ZklSettings settings)
 {
@@ -256,7 +260,7 @@ zkl_side_select(const ZklSide *side, ZklSettings settings)
 		list = zkl_neutral_settings;
 	else if (zkl_side_uses(side, ZKL_USE_INSERT))
 		list = OWN_ENVIRONMENT ", " NEUTRAL_STYLES;
-	else if (zkl_side_uses(side, ZKL_USE_DELETE))
+	else if (zkl_side_uses(side, ZKL_USE_DELETE) && !side->table.catches_timeouts)
 	{
 		timeout = psprintf("%dms", deletion_timeout(side));
 		side->link->task = ZKL_TASK_DELETION;

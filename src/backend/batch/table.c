@@ -15,6 +15,7 @@
 #include "backend/batch/table_key.h"
 #include "backend/batch/table_rules.h"
 #include "backend/batch/template.h"
+#include "backend/batch/triggers.h"
 
 /*
  * Returns a checksum of the catalog rows that define the table. Each foreign key, index, trigger, rule,
@@ -77,10 +78,7 @@ static const char *const read_facts =
 "  EXISTS (SELECT FROM pg_constraint WHERE confrelid = ANY (family)), "
 "  EXISTS (SELECT FROM pg_constraint WHERE conrelid = ANY (family) AND confrelid = ANY (family)), "
 "  " ZKL_HAS_DELETE_TRIGGERS ", "
-"  EXISTS (WITH RECURSIVE reached (oid) AS (SELECT unnest(tree) "
-"      UNION SELECT conrelid FROM reached r JOIN pg_constraint ON confrelid = r.oid "
-"      WHERE {deletes} AND confdeltype IN ('c', 'n', 'd')) "
-"    SELECT FROM reached r JOIN pg_trigger ON tgrelid = r.oid WHERE " ZKL_IS_USER_TRIGGER "), "
+"  EXISTS (" ZKL_FIRED_TRIGGERS("tree") "), "
 "  (1000 * extract(epoch FROM current_setting('deadlock_timeout')::interval))::int, "
 "  current_setting('track_counts')::boolean, "
 "  EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisunique AND indisexclusion), "
@@ -92,11 +90,17 @@ static const char *const read_facts =
 "    AND EXISTS (SELECT FROM pg_get_publication_tables(pubname::text) WHERE relid = ANY (family))) "
 "FROM " ZKL_TABLE_AND_FAMILY;
 
-/* Returns the value as a constant of SQL. */
+/* Returns the flags of the triggers that the side's statements fire. */
 static const char *
-sql_boolean(bool value)
+events_of(const ZklSide *side)
 {
-	return value ? "true" : "false";
+	if (zkl_side_uses(side, ZKL_USE_DELETE))
+		return ZKL_ON_DELETE;
+	if (zkl_side_uses(side, ZKL_USE_OVERWRITE))
+		return ZKL_ON_INSERT " | " ZKL_ON_UPDATE;
+	if (zkl_side_uses(side, ZKL_USE_INSERT))
+		return ZKL_ON_INSERT;
+	return "0";
 }
 
 /* Fills in what does not concern single columns. */
@@ -110,8 +114,8 @@ describe_whole(ZklSide *side)
 
 	sql = zkl_fill(read_facts,
 				   "oid", side->oid,
-				   "deletes", sql_boolean(zkl_side_uses(side, ZKL_USE_DELETE)),
-				   "moves", sql_boolean(zkl_side_uses(side, ZKL_USE_MOVE_FROM)),
+				   "events", events_of(side),
+				   "moves", zkl_side_uses(side, ZKL_USE_MOVE_FROM) ? "true" : "false",
 				   NULL);
 	rows = zkl_side_query(side, TABLE_COLUMNS, sql);
 	if (rows->nrows == 0)
@@ -225,4 +229,6 @@ zkl_table_describe(ZklSide *side, ZklSide *source)
 	else
 		zkl_choose_source_key(side);
 	zkl_describe_foreign_keys(side);
+	if (zkl_side_uses(side, ZKL_USE_DELETE) && side->table.may_run_triggers)
+		side->table.catches_timeouts = zkl_triggers_catch_timeouts(side);
 }

@@ -40,11 +40,13 @@ foreach my $from (qw(live here))
 
 # These run side by side, because each waits for ten seconds. Each has its table, what blocks it, and the result.
 my $counter = 'CREATE TABLE counter AS SELECT 0 AS n; ' . trigger('AFTER DELETE', 'UPDATE counter SET n = n + 1; RETURN NULL');
+my $harmless = q{CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+	CREATE TRIGGER pass AFTER DELETE ON last_chunk FOR EACH ROW EXECUTE FUNCTION pass()};
 my $blocked = qr/ERROR:  55P03: source table .*\nDETAIL:  The deletion of each of the last \d+ rows was blocked/;
 my %cases = (
 	children => [ family('children', 30), 'UPDATE children_line SET v = 1 WHERE item IN (4, 17, 18)',
 		qr/purged 27 rows.*WARNING:  \w+: left 3 locked rows(?!.*ERROR)/s, '4 17 18' ],
-	last_chunk => [ family('last_chunk', 12), 'UPDATE last_chunk_line SET v = 1 WHERE item > 10',
+	last_chunk => [ family('last_chunk', 12) . $harmless, 'UPDATE last_chunk_line SET v = 1 WHERE item > 10',
 		qr/WARNING:  \w+: left 2 locked rows(?!.*ERROR)/s, '11 12' ],
 	child_table => [ family('child_table', 3), 'LOCK child_table_line IN SHARE MODE', $blocked, '1 2 3' ],
 	own_table => [ family('own_table', 1), 'LOCK own_table IN SHARE MODE', $blocked, '1' ],
@@ -72,12 +74,17 @@ foreach my $call (sort keys %callers)
 }
 $_->quit foreach @applications;
 
-# The fence and the destination wait as long as they need. A wait that has lasted a second is no short one.
+# The fence and the destination wait as long as they need. So does a trigger that would swallow the timeout.
 my $plain = 'CREATE TABLE item (id int PRIMARY KEY)';
-foreach my $case ([ live => q{SELECT "Zk".zk_fence_check('batch', token) FROM "Zk".zk_fence WHERE resource = 'batch'} ], [ archive => 'LOCK app.item' ])
+my $audit = 'CREATE TABLE log (id int); '
+  . trigger('AFTER DELETE', 'INSERT INTO log VALUES (OLD.id); RETURN NULL; EXCEPTION WHEN OTHERS THEN RETURN NULL');
+foreach my $case (
+	[ 'the fence', live => q{SELECT "Zk".zk_fence_check('batch', token) FROM "Zk".zk_fence WHERE resource = 'batch'}, '' ],
+	[ 'the destination', archive => 'LOCK app.item', '' ],
+	[ 'a trigger that catches errors', live => 'LOCK app.log', $audit ])
 {
-	my ($place, $statement) = @$case;
-	tables(live => "$plain; INSERT INTO item VALUES (1)", archive => $plain);
+	my ($what, $place, $statement, $more) = @$case;
+	tables(live => "$plain; INSERT INTO item VALUES (1); $more", archive => $plain);
 	my $other = session_in($place);
 	run($other, "BEGIN; $statement");
 	my $offset = -s $far->logfile;
@@ -85,9 +92,10 @@ foreach my $case ([ live => q{SELECT "Zk".zk_fence_check('batch', token) FROM "Z
 	my $long = q{SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query_start < clock_timestamp() - interval '0.5 s'};
 	await('a long wait', sub { $caller->answered || run($place, $long) || log_since($far, $offset) =~ /ERROR/ });
 	run($other, 'COMMIT');
-	ok($caller->wait =~ /moved 1 row/ && log_since($far, $offset) !~ /ERROR/, "a long wait in $place");
+	ok($caller->wait =~ /moved 1 row/ && log_since($far, $offset) !~ /ERROR/, "a long wait for $what");
 	$other->quit;
 }
+is(ids('live', 'log'), 1, 'that trigger has written its audit row');
 
 stop_rig();
 done_testing();
