@@ -1,4 +1,5 @@
-# The steps of doc/install.md, in their order, lead to a job that runs and a zk_check() that gives only "ok".
+# The steps of doc/install.md, in their order, lead to a nightly archive that runs, and to a zk_check() that gives
+# only "ok". The second server finishes the archive when the first one dies.
 #
 # Each host is a directory, and all of them use the loopback address. The blocks run in bash, where functions
 # replace the commands that need root or the network. test/long/recommended provides an etcd that is fit for
@@ -15,7 +16,7 @@ use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 use ZkAlerts qw(promtool);
-use ZkManual qw(named_blocks);
+use ZkManual qw(check_output named_blocks);
 use ZkTest;
 
 etcd_only('the installation uses etcd');
@@ -31,6 +32,8 @@ my $top = abs_path(PostgreSQL::Test::Utils::tempdir());
 my $examples = abs_path('doc/examples');
 my @members = qw(etcd1 etcd2 etcd3);
 my @servers = qw(pg1 pg2);
+my %database = (pg1 => 'jobs', pg2 => 'jobs', live => 'shop', archive => 'history');
+my @sides = qw(live archive);
 my %port = map { ($_ => PostgreSQL::Test::Cluster::get_free_port()) } map { ("$_:2379", "$_:2380") } @members;
 my (%node, @processes);
 END { local $? = $?; $_->kill_kill foreach @processes; }
@@ -40,6 +43,7 @@ apt-get() { :; }
 dpkg-divert() { :; }
 install() { if [ "$1" = -o ]; then shift 2; fi; command install "$@"; }
 su() { [ "$1 $2 $3" = '- postgres -c' ] && sh -ec "$4"; }
+runuser() { [ "$1 $2 $3" = '-u postgres --' ] && "${@:4}"; }
 pg_conftool() { [ "$1 $2 $3" = '17 main set' ] && echo "$4 = '${5/\*/127.0.0.1}'" >>"$PGDATA/postgresql.conf"; }
 service() { if [ "$1" = postgresql ]; then pg_ctl -s -l "$SERVER_LOG" "$2"; else echo "$*" >>services; fi; }
 curl() {
@@ -70,7 +74,7 @@ sub on_host
 	$text =~ s{(?<![\w/])(/etc/|/usr/bin|/var/lib/)}{$top/$host$1}g;
 	$text =~ s{\b(etcd\d:23\d\d)\b}{127.0.0.1:$port{$1}}g;
 	$text =~ s{\b0\.0\.0\.0(:\d+)}{127.0.0.1:$port{"$host$1"}}g;
-	$text =~ s{target_host=ledger -v target_port=5432}{'target_host=127.0.0.1 -v target_port=' . $node{ledger}->port}e;
+	$text =~ s{_host=(live|archive) (-v \w+_port)=5432}{"_host=127.0.0.1 $2=" . $node{$1}->port}ge;
 	$text =~ s{host=/run/postgresql}{'host=' . $node{$host}->host}e;
 	return $text;
 }
@@ -95,6 +99,16 @@ sub follow
 	return;
 }
 
+# Compares what a block prints with the output that follows it on the page.
+sub shows
+{
+	my ($name, $host) = @_;
+	my ($output) = slurp_file('doc/install.md') =~ /^```sh $name\n(?:(?!```).*\n)*```\n```output\n((?s:.*?))^```$/m;
+	die "the block $name has no output" unless defined $output;
+	check_output({ output => $output }, shell($host, take($name)) =~ s/^ \S+:\d+ / pg1:5432 /mgr, "$name on $host");
+	return;
+}
+
 sub give
 {
 	my ($host, @files) = @_;
@@ -108,16 +122,17 @@ sub create_cluster
 	my ($host) = @_;
 	my $node = $node{$host} = PostgreSQL::Test::Cluster->new($host);
 	my $directory = "$top/$host/etc/postgresql/17/main";
+	my $is_side = $database{$host} ne 'jobs';
 	make_path("$directory/conf.d");
-	$node->init(extra => [ '--auth-local=trust', '--auth-host=' . ($host eq 'ledger' ? 'reject' : 'scram-sha-256') ]);
+	$node->init(extra => [ '--auth-local=trust', '--auth-host=' . ($is_side ? 'reject' : 'scram-sha-256') ]);
 	$node->append_conf('postgresql.conf', "include_dir = '$directory/conf.d'");
 	symlink $node->data_dir . '/pg_hba.conf', "$directory/pg_hba.conf" or die "symlink: $!";
-	if ($host eq 'ledger')
+	if ($is_side)
 	{
 		shell($host, 'echo local all all trust >$PGDATA/pg_hba.conf; umask 077; cd $PGDATA;'
-			  . 'openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ledger -keyout server.key -out server.crt');
+			  . 'openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=side -keyout server.key -out server.crt');
 	}
-	$node->append_conf('postgresql.conf', $host eq 'ledger' ? 'ssl = on' : "listen_addresses = '127.0.0.1'");
+	$node->append_conf('postgresql.conf', $is_side ? 'ssl = on' : "listen_addresses = '127.0.0.1'");
 	$node->start;
 	return;
 }
@@ -135,15 +150,21 @@ sub start_member
 sub problems
 {
 	my ($host) = @_;
-	return sql($node{$host}, q{SELECT subject, status, detail FROM zk_check() WHERE status <> 'ok'}, $host eq 'ledger' ? 'accounts' : 'jobs');
+	return sql($node{$host}, q{SELECT subject, status, detail FROM zk_check() WHERE status <> 'ok'}, 'jobs');
 }
 
-make_path(map { ("$top/$_/etc/default", "$top/$_/usr/bin") } @members, @servers, qw(checkout ledger monitor));
+sub on_both_sides
+{
+	my ($statement) = @_;
+	return join ' ', map { sql($node{$_}, $statement, $database{$_}) } @sides;
+}
+
+make_path(map { ("$top/$_/etc/default", "$top/$_/usr/bin") } @members, @servers, @sides, qw(checkout monitor));
 
 # 1. test/package builds and installs the packages.
 take('packages');
-create_cluster($_) foreach @servers, 'ledger';
-follow('install-packages', @servers, 'ledger');
+create_cluster($_) foreach @servers, @sides;
+follow('install-packages', @servers, @sides);
 
 # 2.
 make_path("$top/checkout/doc/examples");
@@ -171,13 +192,21 @@ like(shell('etcd1', "${exports}etcdctl --user zklock:secret put /other 1 || :"),
 # 4. and 5.
 follow('credentials', @servers);
 append_to_file("$top/$_/etc/postgresql/17/main/conf.d/zklock.conf", on_host($_, take('server-settings'))) foreach @servers;
-append_to_file("$top/$_/etc/postgresql/17/main/conf.d/zklock.conf", take('tcp-settings')) foreach @servers, 'ledger';
+append_to_file("$top/$_/etc/postgresql/17/main/conf.d/zklock.conf", take('tcp-settings')) foreach @servers, @sides;
 follow('extension', @servers);
 
 # 6.
-follow('target', 'ledger');
+follow('source-table', 'live');
+follow('destination-table', 'archive');
+follow('access', @sides);
+follow('source', 'live');
+follow('destination', 'archive');
 follow('job', @servers);
-sql($node{pg1}, q{SELECT zk_job_add_tick('billing/nightly')}, 'jobs');
+is(sql($node{pg2}, q{SELECT schedule, time_zone, timeout FROM zk_jobs}, 'jobs'), '0 2 * * *|UTC|05:00:00', 'the job is due each night');
+
+# The scheduled tick must not fall into this test.
+my $hour = ((gmtime)[2] + 12) % 24;
+sql($node{pg1}, qq{SELECT zk_job_schedule('archive', '0 $hour * * *', timeout => '5 h')}, 'jobs');
 
 # 7.
 follow('exporter', @servers);
@@ -186,7 +215,7 @@ foreach my $host (@servers)
 	my ($source, $file) = split /\n/, shell($host, '. /etc/default/prometheus-postgres-exporter; echo "$DATA_SOURCE_NAME"; echo "${ARGS#--extend.query-path=}"');
 	my @queries = slurp_file($file) =~ /^  query: \|\n((?:    .*\n)+)/mg;
 	like($node{$host}->safe_psql('jobs', join(';', @queries), connstr => "$source port=" . $node{$host}->port),
-		qr{billing/nightly}, "the exporter's role runs its queries on $host");
+		qr{^archive\|}m, "the exporter's role runs its queries on $host");
 }
 give('monitor', "$examples/prometheus-rules.yml");
 append_to_file("$top/monitor/prometheus.yml", take('prometheus'));
@@ -197,11 +226,15 @@ SKIP:
 }
 
 # 8.
+shows('dry-run', $_) foreach @servers;
+follow('run-now', 'pg1');
 foreach my $host (@servers)
 {
 	ok($node{$host}->poll_query_until('jobs', 'SELECT last_called_at IS NOT NULL AND last_tick IS NOT NULL FROM zk_jobs'), "pg_cron calls the job on $host");
 }
-is(sql($node{ledger}, 'SELECT count(*) FROM entry', 'accounts'), 1, 'one of them has run the tick');
+$node{pg1}->poll_query_until('jobs', q{SELECT bool_and(outcome <> 'running') FROM zk_job_runs('archive')}) or die 'the attempt does not end';
+shows('runs', $_) foreach @servers;
+is(on_both_sides('SELECT count(*), min(id) FROM event'), '1|2501 2500|1', 'one of them has moved the old rows');
 
 my ($own_series, $own_patch) = EtcdCluster::version() =~ /^(\d+\.\d+)\.(\d+)/;
 my ($minimum) = slurp_file('doc/etcd.md') =~ /use\sat\sleast\s[^*]*?\Q$own_series\E\.(\d+)/;
@@ -213,9 +246,72 @@ foreach my $host (@servers)
 	if ($is_recommended) { is(problems($host), '', "zk_check() gives only ok on $host, with etcd " . EtcdCluster::version()); }
 	else { like(problems($host), qr/\A[^|]*version\|warning\|.*\z/, "zk_check() objects only to the version of etcd on $host"); }
 }
-like(shell('ledger', take('check') =~ s/\bjobs\b/accounts/r), qr/\| ok +\|/, 'the check runs in the target');
-is(problems('ledger'), '', 'and gives only ok');
+is(on_both_sides(q{SELECT bool_and(status = 'ok') FROM zk.zk_check()}), 't t', 'zk_check() gives only ok in the source and the destination');
 is("@unused", '', 'every block of the page was used');
 
-$_->stop foreach values %node;
+# From here on, the test sends pg_cron's calls itself, so that it need not wait for them.
+sql($node{$_}, 'UPDATE cron.job SET active = false') foreach @servers;
+my %entry = map { split /\|/ } split /\n/, sql($node{pg2}, q{SELECT jobname, command FROM cron.job WHERE username = 'archiver'});
+sql($node{pg2}, q{UPDATE cron.job_run_details SET status = 'succeeded', end_time = now() - interval '8 days'});
+is($node{pg2}->safe_psql('postgres', "SET ROLE archiver; $entry{purge}; RESET ROLE; SELECT count(*) FROM cron.job_run_details"),
+	0, "the second entry purges pg_cron's history");
+
+# The files run again, with another password, for a partitioned table with a composite key in another schema.
+on_both_sides(<<'END');
+CREATE SCHEMA "Sales";
+CREATE TABLE "Sales".item (region int, id int, at timestamptz, PRIMARY KEY (id, region)) PARTITION BY LIST (region);
+CREATE TABLE "Sales".north PARTITION OF "Sales".item FOR VALUES IN (1);
+CREATE TABLE "Sales".south PARTITION OF "Sales".item FOR VALUES IN (2)
+END
+sql($node{live}, <<'END', 'shop');
+INSERT INTO "Sales".item SELECT 1, n, now() - interval '40 days' FROM generate_series(1, 2500) n;
+INSERT INTO "Sales".item SELECT 2, n, now() - (n % 2) * interval '40 days' FROM generate_series(1, 1000) n
+END
+$block{$_} = $block{$_} =~ s/public\.event/'"Sales".item'/r =~ s/'change me'/"it's new"/r foreach qw(source destination job);
+follow('source', 'live');
+follow('destination', 'archive');
+shell('pg1', $block{job} =~ s/-v (?:\w+_port|schedule|time_zone|duration)=(?:'.*?'|\w+)//gr);
+is(sql($node{pg1}, q{SELECT archive.duration(), count(*) FROM pg_foreign_server WHERE 'port=5432' = ANY (srvoptions)}, 'jobs'),
+	'04:00:00|2', 'the optional variables have defaults');
+follow('job', 'pg1');
+$block{job} =~ s/4 hours/0/ or die 'the page has no duration';
+follow('job', 'pg2');
+sql($node{$_}, 'UPDATE cron.job SET active = false') foreach @servers;
+is(sql($node{pg1}, 'SELECT schedule FROM zk_jobs', 'jobs'), "0 $hour * * *", 'another run of the file keeps the schedule');
+
+# With a duration of zero, the second server finds that the deadline has passed.
+my %caller = map { ($_ => ZkTest::Session->new($node{$_}, database => 'jobs', user => 'archiver')) } @servers;
+sql($node{pg1}, q{SELECT zk_job_add_tick('archive')}, 'jobs');
+like($caller{pg2}->query($entry{archive}), qr/ERROR: .*deadline/, 'the job has a deadline');
+$block{job} =~ s/duration='0'/duration='4 hours'/;
+follow('job', 'pg2');
+sql($node{pg2}, 'UPDATE cron.job SET active = false');
+
+# The first server dies while the destination holds up its second chunk.
+my $blocker = ZkTest::Session->new($node{archive}, database => 'history');
+$blocker->query(<<'END');
+CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0 AS $$
+BEGIN
+	PERFORM pg_advisory_xact_lock_shared(1) FROM "Sales".item LIMIT 1;
+	RETURN NULL;
+END $$;
+CREATE TRIGGER hold BEFORE INSERT ON "Sales".item EXECUTE FUNCTION hold();
+SELECT pg_advisory_lock(1)
+END
+$caller{pg1}->send($entry{archive});
+$node{archive}->poll_query_until('history', q{SELECT count(*) = 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted})
+  or die 'the job does not reach its second chunk';
+is(on_both_sides('SELECT count(*) FROM "Sales".item'), '2500 1000', 'the first server has moved one chunk');
+like($caller{pg2}->query($entry{archive}), qr/^busy\|/, 'the second one finds the job busy');
+$node{pg1}->stop('immediate');
+$blocker->quit;
+
+ok(defined poll_until(sub { $caller{pg2}->query($entry{archive}) =~ /^done\|/m }), 'and takes it over');
+is(on_both_sides(q{SELECT count(*), count(*) FILTER (WHERE at < now() - interval '30 days') FROM "Sales".item}),
+	'500|0 3000|3000', 'all old rows are in the archive, and all others in the source');
+like(sql($node{pg2}, q{SELECT caller, outcome, rows_done FROM zk_job_runs('archive') LIMIT 2}, 'jobs'),
+	qr/\A\S+:@{[ $node{pg2}->port ]}\|done\|2000\n\S+:@{[ $node{pg1}->port ]}\|lost\|/, 'zk_job_runs shows the takeover');
+
+$_->quit foreach values %caller;
+$node{$_}->stop foreach 'pg2', @sides;
 done_testing();
