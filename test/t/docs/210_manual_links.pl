@@ -55,5 +55,8 @@ foreach my $page (sort @pages)
 	}
 	is("@missing", '', substr($page, length "$root/") . ' has no broken link');
 }
+my @listed = slurp_file("$root/doc/examples/README.md") =~ /\]\(([^)]*)\)/g;
+is_deeply([ sort @listed ], [ sort grep { $_ ne 'README.md' } map { s{.*/}{}r } grep { -f } glob "$root/doc/examples/*" ],
+	'the index lists each example once');
 is(system("$root/doc/pictures --check >/dev/null"), 0, 'the pictures match the output of doc/pictures');
 done_testing();
