@@ -15,7 +15,7 @@ sub blocks { my ($page) = @_; return slurp_file("$root/$page") =~ /^```\w+ ([\w-
 my %readme = blocks('README.md');
 my %block = map { blocks("doc/$_.md") } qw(etcd zookeeper security);
 my %usage = blocks('doc/usage.md');
-is_deeply([ sort keys %readme ], [qw(abort demo etcd first-lock guard job next-holder release remove schedule second-database stale working zookeeper)],
+is_deeply([ sort keys %readme ], [qw(abort demo etcd first-lock job release remove schedule second-database working zookeeper)],
 	'the blocks of the README');
 # 890_way_to_production follows doc/install.md. test/package runs what builds and installs packages.
 # The blocks "several" and "wait" are run by the tests of those functions.
@@ -33,10 +33,12 @@ $node->append_conf('postgresql.conf', "$_ = '$option{$_}'") foreach sort keys %o
 $node->start;
 my $sql = sub { return $node->safe_psql('postgres', $_[0]) };
 $sql->('CREATE DATABASE jobs; CREATE DATABASE accounts');
-my (undef, $tour, $refusal) = $node->psql('jobs', join '', @readme{qw(first-lock release working)}, "ROLLBACK;\n", @readme{qw(guard next-holder stale)});
-like($tour, qr/\A\d+\nt\n\d+\n\d+\z/, 'each holder acquires the first lock');
-like($refusal, qr/\A[^\n]*ERROR:  fencing token \d+ for "invoices" is stale/, 'and a former one is refused afterwards');
-like(($node->psql('jobs', $_))[2], qr/no fencing token/, "the guard refuses $_") foreach 'DELETE FROM invoice', 'TRUNCATE invoice';
+like($node->safe_psql('jobs', join '', @readme{qw(first-lock release working)}, "ROLLBACK;\n"), qr/\A\d+\nt\n\d+\z/, 'each holder acquires the first lock');
+my %fencing = blocks('doc/fencing.md');
+my $refusal = ($node->psql('jobs', join '', @fencing{qw(guarded-table same-database second-holder stale)}))[2];
+like($refusal, qr{^[^\n]*ERROR:  fencing token \d+ for "billing/nightly" is stale}m, 'the guard of doc/fencing.md refuses a former one');
+like(($node->psql('jobs', $_))[2], qr/no fencing token/, "the guard refuses $_") foreach 'DELETE FROM journal', 'TRUNCATE journal';
+$readme{schedule} =~ s/port '5440', dbname 'postgres'/port '@{[ $node->port ]}', dbname 'jobs'/ or die 'no foreign server in the README';
 like($node->safe_psql('jobs', $readme{schedule} . $readme{job} x 2), qr/\A(.+)\ndone\|\1\nnot due\|\z/, 'the first job runs once');
 is($node->safe_psql('jobs', 'SELECT e.id, o.id FROM event e, old_event o'), '2|1', 'and moves the old row');
 $node->safe_psql('jobs', q{SELECT zk_job_unschedule('events')});

@@ -161,7 +161,7 @@ sub stop_coordinator_during_sleep
 
 follow('README.md',
 	abort => sub { $meanwhile = \&stop_coordinator_during_sleep },
-	guard => sub {
+	schedule => sub {
 		is($session{''}->query('\echo :LAST_ERROR_SQLSTATE'), 'ZK001', 'the abort has the SQLSTATE that the README names');
 		$zk->start_node(1);
 	},
@@ -196,6 +196,14 @@ sql($server, 'UPDATE cron.job SET active = false');
 my $tick = sql($server, q{SELECT zk_job_add_tick('report')});
 like(sql($server, "SET ROLE billing;\n$call"), qr/^done\|/, 'billing can run the job of step 2');
 is(sql($server, "SELECT count(*), zk_fence_once_last('report') = '$tick' FROM report WHERE tick = '$tick'"), '1|t', 'which records its tick with the work');
+is($server->safe_psql('postgres', <<'END'), 1, 'and does its work once if a tick is repeated');
+BEGIN;
+SELECT zk_xact_lock_acquire('report') \gset
+CALL make_report(now());
+CALL make_report(now());
+SELECT count(*) FROM report WHERE tick = now();
+ROLLBACK
+END
 
 # The table of controls
 my @controls = slurp_file('doc/scheduled-jobs.md') =~ /\[`(zk_job_\w+\('report'.*?\))`\]/g;
