@@ -47,9 +47,9 @@ sub section_capacity
 			[ new => 'such cycles on new names' ]),
 		$estimate->('2 GB of database, with cycles that are kept for an hour', 'new compacted', '%s each', 'new history'),
 		$estimate->('1 GB of heap', 'held', '%s each', 'memory'),
-		$estimate->('1 GB of heap or quota, until new names exhaust it', 'lasts', '%s with ' . SMALL . ' MB', 'broke'),
-		$row->('The symptom of that', 'error'),
-		$row->('A lock that was held throughout, one session timeout later', 'kept'),
+		$estimate->('Cycles on new names until 1 GB of heap or quota is full', 'lasts', '%s with ' . SMALL . ' MB', 'broke'),
+		$row->('What happens when it is full', 'error'),
+		$row->('State of an existing lock, one session timeout after it is full', 'kept'),
 		$row->("Removal of unused names' directories", 'removed'),
 		$row->(sprintf('Time to join a queue of %s', number(QUEUE)), 'place'));
 	return;
@@ -293,7 +293,7 @@ END
 		wrapped('Each scheduled job keeps up to 2 kB of attempts in the coordinator, outside the limit of 10,000 records. On etcd, a tick '
 			. 'adds about 4 kB until compaction, or half of that if `zklock.job_history` is off.'),
 		"\n",
-		wrapped(how_made(sprintf 'Each was measured once, the rates for %d s, on %s.', 2 * $seconds,
+		wrapped(how_made(sprintf 'Each figure is from one measurement, and a rate is from a run of %d s, on %s.', 2 * $seconds,
 				$most_nodes == 1 ? 'one node' : "$most_nodes nodes")));
 	return;
 }
