@@ -124,8 +124,11 @@ like($as->('batch', q{SELECT zk_fence_present('pg_class', 'a')}), qr/foreign tab
 my @batches = (q{zk_batch_move('t', 'true', NULL, NULL, 'u'}, q{zk_batch_copy('t', 'true', NULL, NULL, 'u'}, q{zk_batch_purge('t', 'true', NULL});
 $sql->('CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE u (id int PRIMARY KEY); GRANT ALL ON t, u TO batch');
 like($as->('batch', "CALL $_, dry_run => true)"), qr/NOTICE:  dry run found 0 rows/, "batch, with them: CALL $_)") foreach @batches;
+my @in_job = ('zk_job_progress(1)', q{zk_batch_stop_at('infinity')});
+$sql->(q{SELECT zk_job_add_tick('s')});
+like($sql->("SET ROLE batch; CALL zk_job_run_due('s', \$\$SELECT $in_job[0], $in_job[1]\$\$)"), qr/^done\|/, "batch, with them: @in_job");
 # whatever else there is, is not granted
-my %called = (app => \@with_transaction, batch => [ @with_transaction, @with_connection, @procedures, 'zk_fence_present', @batches ]);
+my %called = (app => \@with_transaction, batch => [ @with_transaction, @with_connection, @procedures, 'zk_fence_present', @batches, @in_job ]);
 foreach my $role (sort keys %called)
 {
 	my @granted = split /\n/, $sql->(qq{SELECT p.proname FROM pg_proc p JOIN pg_depend d ON d.objid = p.oid AND d.deptype = 'e'
