@@ -44,6 +44,7 @@ run($application, 'SET search_path = app');
 foreach my $procedure (qw(move copy purge))
 {
 	tables(live => $filled, archive => $plain);
+	my $offset = -s $far->logfile;
 	my $answer = during_first_chunk($procedure, sub {
 		run($application, q{UPDATE item SET v = 'young' WHERE id = 3; DELETE FROM item WHERE id = 4; BEGIN; UPDATE item SET v = v WHERE id = 5});
 	});
@@ -52,6 +53,7 @@ foreach my $procedure (qw(move copy purge))
 		"$procedure: rows that have changed, gone or are locked");
 	is(join(' ', $answer =~ /WARNING:  \w+: (left \d+ locked)/g), $procedure eq 'copy' ? '' : 'left 1 locked', "$procedure: the report of locked rows");
 	like($answer, qr/NOTICE:  \w+: left 1 row .* no longer met the condition/, "$procedure: and of changed ones");
+	unlike(log_since($far, $offset), qr/lock timeout/, "$procedure: the batch has not waited for the locked row");
 }
 tables(live => $filled =~ s/ PRIMARY KEY//r);
 like(during_first_chunk('purge', sub { run($application, 'UPDATE item SET v = v WHERE id = 6') }), qr/WARNING:  \w+: lost track of 1 row/,

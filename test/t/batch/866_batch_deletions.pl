@@ -168,6 +168,7 @@ foreach my $case ([ DateStyle => 'SQL, DMY', q{date '2020-02-01'} ], [ IntervalS
 	batch('purge', where => "v <> ($value)::text");
 	batch('purge', where => "v <> ($value)::text", from => 'here', before => "SET $name = '$style'");
 	is(ids('live') . ' / ' . ids('here'), '2 / 2', "a condition that depends on $name");
+	like(batch('purge', where => "v = ($value)::text"), qr/purged 1 row/, "a chunk has that $name too");
 	run('live', "ALTER ROLE batch RESET $name");
 }
 
