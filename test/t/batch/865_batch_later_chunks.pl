@@ -85,7 +85,7 @@ is(run('live', 'TABLE line'), 5, "a partition's own trigger deletes no other row
 
 SKIP:
 {
-	skip 'the server lacks ICU', 1 if !run('archive', q{SELECT count(*) FROM pg_collation WHERE collprovider = 'i'});
+	skip 'the server lacks ICU', 1 if !run('archive', q{SELECT count(*) FROM pg_collation WHERE collname = 'und-x-icu'});
 	tables(live => $filled, archive => <<'END');
 CREATE COLLATION any_case (provider = icu, locale = '@colStrength=secondary', deterministic = false);
 CREATE TABLE item (id int PRIMARY KEY, v text COLLATE any_case);
