@@ -69,7 +69,7 @@ sub measure_network
 		  if grep { ($_->{median} // ROUND_TRIP) < 0.8 * ROUND_TRIP } values %$r;
 		my $is_speed = $which eq 'hundred';
 		my @ratios = ratios($r, $is_speed ? qw(peer zklock) : qw(zklock peer), 'median');
-		tell_in_grid($heading, $what, "$product, beside $peer", us($r->{zklock}{median}), \@ratios,
+		tell_in_grid($heading, $what, "$product, compared with $peer", us($r->{zklock}{median}), \@ratios,
 			$is_speed ? '× as fast' : '×');
 		return;
 	};
