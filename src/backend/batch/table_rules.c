@@ -21,10 +21,10 @@
 typedef struct Rule
 {
 	int			uses;			/* to which the rule applies */
+	int			code;
 	const char *catalog;		/* a table of another extension that the test
 								 * needs, or NULL */
 	const char *test;			/* true if the table is refused */
-	int			code;
 	const char *problem;		/* follows the label of the side */
 	const char *hint;
 } Rule;

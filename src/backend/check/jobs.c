@@ -107,7 +107,10 @@ describe(int row, int problem)
 	}
 }
 
-/* The error of an attempt precedes the end of that attempt. A note of an operator has no SQLSTATE. */
+/*
+ * last_error has three sources. An attempt stores its error before it ends, and an operator's note has no
+ * SQLSTATE. The query takes any other error for that of a call which has failed before its attempt.
+ */
 void
 zkl_check_jobs(ZklCheck *check)
 {
