@@ -72,7 +72,8 @@ run($crowded, "LOAD '" . shared_library('descriptors') . q{'; SELECT zk_lock_acq
 $crowded->send(call_of('purge', more => q{resource => 'crowded'}));
 my $connection = $listener->accept;
 run('here', 'SELECT pg_cancel_backend(' . $crowded->backend . ')');
-like($crowded->wait, qr/ERROR:  57014: canceling statement/, 'a cancel ends connecting with a high descriptor');
+like($crowded->wait($PostgreSQL::Test::Utils::timeout_default), qr/ERROR:  57014: canceling statement/,
+	'a cancel ends connecting with a high descriptor');
 close $connection;
 $crowded->quit;
 
