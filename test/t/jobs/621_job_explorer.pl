@@ -34,7 +34,7 @@ my %faults = (
 	'a first tick is missed in silence' => [ 2, 'call.c', 'if (is_new &&', 'if (false &&' ],
 	'zk_job_run ignores the skip' => [ 1, 'call.c', 'make_plan(call, record, zkl_status_excluded(record))', 'make_plan(call, record, ZKL_CALENDAR_NONE)' ],
 	'a missing row replaces the error of an attempt' => [ 5, 'call.c', 'if (!keeps_error)', 'if (true)' ],
-	'a key is not stored' => [ 7, 'record.c', '&& record->unreported && *number != record->timeout', '&& false' ]);
+	'a key is not stored' => [ 7, 'record.c', 'record->unreported && record->attempt_timeout != record->timeout', 'false' ]);
 
 sub object
 {
@@ -59,7 +59,8 @@ foreach my $name (sort keys %faults)
 {
 	my ($rule, $file, $right, $wrong) = @{ $faults{$name} };
 	my $source = slurp_file("src/backend/job/rules/$file");
-	$source =~ s/\Q$right\E/$wrong/ or die "$file no longer has the text for the fault: $name";
+	my $pattern = join '\s+', map { quotemeta } split / /, $right, -1;
+	$source =~ s/$pattern/$wrong/ or die "$file no longer has the text for the fault: $name";
 	unlink "$dir/faulty.c";
 	append_to_file("$dir/faulty.c", $source);
 	my $output = explore({ %objects, $file => object("$dir/faulty.c") }, 4, $rule);
