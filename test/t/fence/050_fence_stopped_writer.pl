@@ -12,7 +12,8 @@
 # holds the lock, which is the one that is stopped then, and so may notice the loss itself
 # (ZK001).
 #
-# ZKLOCK_FENCE_TRIALS is the number of trials in each isolation level (default 100).
+# ZKLOCK_FENCE_TRIALS is the number of trials in each isolation level (default 100). A few
+# trials can miss one of the two outcomes by chance, so up to 200 more run until both have occurred.
 #
 # Either coordinator will do.
 
@@ -222,8 +223,10 @@ foreach my $level ('READ COMMITTED', 'REPEATABLE READ', 'SERIALIZABLE')
 	my (%count, %by_way, $retried);
 	my ($done, $early) = (0, 0);
 	my $start = time;
-	while ($done < $trials && $early < 20 * $trials)
+	my $most = $trials + 200;
+	while ($done < $most && $early < 20 * $most)
 	{
+		last if $done >= $trials && $count{'A was refused with ZK002'} && $count{'A was first and B waited'};
 		my $way = (qw(presented rows dblink))[ $done % 3 ];
 		my ($outcome, $retries) = trial($level, $way);
 		if (!defined $outcome) { $early++; next; }
@@ -233,7 +236,7 @@ foreach my $level ('READ COMMITTED', 'REPEATABLE READ', 'SERIALIZABLE')
 	}
 	note sprintf '%s: %d trials in %.0f s (%d more in which A was done before it was stopped): %s; B repeated %d',
 	  $level, $done, time - $start, $early, join(', ', map { "$_: $count{$_}" } sort keys %count), $retried // 0;
-	is($done, $trials, "$level: $trials writers were stopped in their transaction");
+	cmp_ok($done, '>=', $trials, "$level: $trials writers were stopped in their transaction");
 	is($count{wrong} // 0, 0, "$level: every writer was refused, or had been first");
 	cmp_ok($count{'A was refused with ZK002'} // 0, '>', 0, "$level: some were refused as stale");
 	cmp_ok($count{'A was first and B waited'} // 0, '>', 0, "$level: some had been first, and the newer one waited");
