@@ -15,7 +15,7 @@
 #include "backend/batch/table.h"
 #include "common/clock.h"
 
-/* A commit that takes longer may have waited for a standby until somebody canceled it. */
+/* A commit that takes longer may have waited for a standby until an operator canceled it. */
 #define SLOW_COMMIT		ZKL_MS(1000)
 
 /* Describes a row of the statement "compare" for the error at the end of the call. */

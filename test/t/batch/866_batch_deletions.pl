@@ -231,7 +231,7 @@ foreach my $procedure (qw(move purge))
 		$procedure eq 'move' ? '1|t|f 1|t|f' : '1|t|f 0||', "an audit trigger of a $procedure sees no key and no value");
 }
 
-# Somebody cancels the destination's wait for its standby. Both kinds of fence, and both ways to insert, must confirm it.
+# An operator cancels the destination's wait for its standby. Both kinds of fence, and both ways to insert, must confirm it.
 foreach my $case ([ qw(live here), 1 ], [ qw(archive here), 3 ])
 {
 	my ($to, $from, $first) = @$case;
