@@ -148,6 +148,8 @@ END
 }
 
 # A lapse inside of such a statement does not go unnoticed when it is over before anybody looks.
+# If the coordinator restarts so slowly that the session expires, the fault is repeated.
+foreach my $left (reverse 0 .. SURVIVAL_ATTEMPTS - 1)
 {
 	my $shut = ZkTest::Session->new($node_a);
 	my $holder = ZkTest::Session->new($node_a);
@@ -156,17 +158,20 @@ END
 	poll_until(sub { sql($node_a, "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Extension' AND pid = " . $holder->backend) })
 	  // die 'does not wait';
 	kill 'STOP', $holder->backend;
-	my $lapses = sql($node_a, 'SELECT lapses FROM zk_session');
+	my ($lapses, $session) = split /\|/, sql($node_a, 'SELECT lapses, session_id FROM zk_session');
 	$zk->kill_all;
 	poll_until(sub { sql($node_a, q{SELECT lease_left = '0' FROM zk_session}) eq 't' }) // die 'no lapse';
 	$zk->start_all;
 	wait_for_lease($node_a);
-	is(sql($node_a, 'SELECT lapses FROM zk_session') - $lapses, 1, 'the lease lapsed and came back');
+	my $repeats = $left && sql($node_a, 'SELECT session_id FROM zk_session') ne $session;
+	is(sql($node_a, 'SELECT lapses FROM zk_session') - $lapses, 1, 'the lease lapsed and came back') unless $repeats;
 	$shut->quit;
 	kill 'CONT', $holder->backend;
 	like($holder->wait // '', qr/ERROR:  ZK001: /, 'stopped meanwhile: the statement fails all the same');
 	is(sql($node_a, q{SELECT count(*) FROM pg_largeobject_metadata}), 0, 'and made nothing');
 	$holder->quit;
+	last unless $repeats;
+	diag 'the session has expired, so the fault is repeated';
 }
 
 $_->stop foreach $node_a, $node_b;

@@ -26,6 +26,8 @@ sub connections { return $zk->proxy(1, 'status') =~ /connections=(\d+)/ ? $1 : -
 
 ok(accepts(), 'the listener of another library accepts');
 # the watches of etcd have a connection of their own too
+# The proxy can still count a connection that the worker has given up.
+poll_until(sub { connections() == 2 }) unless on_etcd();
 my $all = connections();
 cmp_ok($all, on_etcd() ? '>=' : '==', 2, 'and it has a connection of its own to the server that we use');
 my $offset = -s $node->logfile;
