@@ -27,15 +27,17 @@ batch('move', more => 'chunk_rows => 2');
 is(both(), '11 12 13 14 15 16 / 1 2 3 4 5 6', 'a steady writer does not keep a move running');
 
 # during_first_chunk($procedure, $meanwhile, %options): the chunks have two rows. $meanwhile runs while the first
-# is open.
+# is open. The option "afterwards" has code that runs when that chunk may end.
 sub during_first_chunk
 {
 	my ($procedure, $meanwhile, %options) = @_;
+	my $afterwards = delete $options{afterwards};
 	my $release = hold_at($procedure eq 'purge' ? ('live', 'DELETE') : ('archive', 'INSERT'), 1);
 	my $session = batch($procedure, where => q{v = 'old'}, more => 'chunk_rows => 2', send => 1, %options);
 	await_hold('archive');
 	$meanwhile->();
 	$release->();
+	$afterwards->() if $afterwards;
 	return $session->wait;
 }
 
@@ -85,20 +87,24 @@ $session->wait;
 is(both(), ' / 1 2 3 4 5 6', 'a copy that another transaction deletes is written again');
 
 # alter_between_chunks($procedure, $place => $statement, ...): each statement waits for the first chunk, and precedes the second.
+# The destination's statement commits before the source's, as a DBA must do it.
 sub alter_between_chunks
 {
 	my ($procedure, %statements) = @_;
 	my %sessions = (live => $application, archive => $deleter);
-	my $answer = during_first_chunk($procedure, sub {
-		foreach my $place (sort keys %statements)
+	my @places = grep { $statements{$_} } qw(archive live);
+	my $start = sub {
+		foreach my $place (@places)
 		{
-			$sessions{$place}->send("BEGIN; LOCK item; $statements{$place}; COMMIT");
+			$sessions{$place}->send("BEGIN; LOCK item; $statements{$place}");
 			my $is_blocked = "SELECT count(*) FROM pg_locks WHERE NOT granted AND pid = " . $sessions{$place}->backend;
 			poll_until(sub { $sessions{$place}->answered || run('live', $is_blocked) });
 		}
-	});
-	is($sessions{$_}->wait, '', "$statements{$_} succeeds") foreach sort keys %statements;
-	return $answer;
+	};
+	my $commit = sub {
+		is($sessions{$_}->wait . $sessions{$_}->query('COMMIT'), '', "$statements{$_} succeeds") foreach @places;
+	};
+	return during_first_chunk($procedure, $start, afterwards => $commit);
 }
 
 my $new_column = q{ALTER TABLE item ADD note text DEFAULT 'new'};
