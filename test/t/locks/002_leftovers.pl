@@ -156,7 +156,14 @@ like($waiter->wait, qr/^\d+$/, 'the waiter gets the lock when the holder goes');
 {
 	my $listed = sub {
 		return $zk->etcdctl('get', '--prefix', '--keys-only', lock_directory($lock) . '/') if on_etcd();
-		my ($list) = $zk->zkcli_sh('ls', lock_directory($lock)) =~ /^\[(.*)\]$/m;
+		# Another thread of the shell prints the connection's event, which can split the list.
+		my $list;
+		poll_until(sub {
+			my $output = $zk->zkcli_sh('ls', lock_directory($lock));
+			($list) = $output =~ /^\[(.*)\]$/m;
+			note "the shell has printed no list: $output" unless defined $list;
+			return defined $list;
+		});
 		return defined $list ? join '', map { "$_\n" } split /, /, $list : 'no list';
 	};
 	my $second = ZkTest::Session->new($node, name => 'second');
