@@ -20,7 +20,7 @@
 use strict;
 use warnings;
 
-use List::Util qw(min);
+use List::Util qw(max min);
 use Test::More;
 use Time::HiRes qw(time sleep);
 use ZkTest;
@@ -223,8 +223,7 @@ foreach my $level ('READ COMMITTED', 'REPEATABLE READ', 'SERIALIZABLE')
 	my (%count, %by_way, $retried);
 	my ($done, $early) = (0, 0);
 	my $start = time;
-	my $most = $trials + 200;
-	while ($done < $most && $early < 20 * $most)
+	while ($done < $trials + 200 && $early < 20 * max($trials, $done))
 	{
 		last if $done >= $trials && $count{'A was refused with ZK002'} && $count{'A was first and B waited'};
 		my $way = (qw(presented rows dblink))[ $done % 3 ];
