@@ -10,6 +10,7 @@
 #include "postgres.h"
 
 #include "backend/batch/chunk_state.h"
+#include "backend/batch/lock_wait.h"
 
 void
 zkl_present_token(const ZklBatch *batch, const ZklSide *side)
@@ -17,6 +18,15 @@ zkl_present_token(const ZklBatch *batch, const ZklSide *side)
 	const ZklBatchRequest *request = batch->request;
 
 	zkl_side_present(side, request->procedure, zkl_batch_encode(batch, request->resource), request->token);
+}
+
+/* A probe is rolled back anyway, and its rows run again if it passes. */
+bool
+zkl_end_write(const ZklChunk *chunk, ZklSide *side)
+{
+	if (chunk->mode == ZKL_CHUNK_PROBE)
+		zkl_lock_wait_forget_write(side);
+	return zkl_lock_wait_trusts_write(side);
 }
 
 int
