@@ -138,16 +138,16 @@ system_column(const char *name, const char *type)
 }
 
 /*
- * Makes the place of a row its key. Another row can later take that place. That does no harm, because a
+ * Makes the ctid of a row its key. Another row can later get that ctid. That does no harm, because a
  * purge deletes the row only if it meets the condition too.
  */
 static void
-use_places_as_key(ZklTable *table)
+use_ctids_as_key(ZklTable *table)
 {
 	ZklColumn  *partition = system_column("tableoid", "pg_catalog.oid");
-	ZklColumn  *place = system_column("ctid", "pg_catalog.tid");
+	ZklColumn  *ctid = system_column("ctid", "pg_catalog.tid");
 
-	table->columns = list_make2(partition, place);
+	table->columns = list_make2(partition, ctid);
 	table->nkeys = 2;
 	table->is_keyless = true;
 }
@@ -169,7 +169,7 @@ zkl_choose_source_key(ZklSide *side)
 
 	choose_key(side, "not_null", "indisprimary");
 	if (purges && table->nkeys == 0)
-		use_places_as_key(table);
+		use_ctids_as_key(table);
 	if (table->nkeys == 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
