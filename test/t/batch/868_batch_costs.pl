@@ -95,7 +95,7 @@ foreach my $other (qw(tenant device id))
 	tables(archive => $table, live => "$table; INSERT INTO item SELECT 1, n % 2, n FROM generate_series(1, 20000) n; ANALYZE item");
 	reads_in('live');
 	my $before = run('live', $pages);
-	batch('move', where => 'id <= 600');
+	like(batch('move', where => 'id <= 600'), qr/moved 600 rows/, "a move beside an index on $other");
 	reads_in('live');
 	cmp_ok(run('live', $pages) - $before, '<=', 10 * 600, "the pages of a key of three columns, beside an index on $other");
 }

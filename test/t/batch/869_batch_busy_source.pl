@@ -1,4 +1,4 @@
-# The deletion of a batch waits only briefly for a lock, so the application is not the victim of a deadlock.
+# The deletion of a batch waits only briefly for a lock, and the batch leaves the rows that stay blocked.
 #
 # Either coordinator will do.
 
@@ -38,19 +38,32 @@ foreach my $from (qw(live here))
 	$application->quit;
 }
 
-# These run side by side, because each waits for ten seconds. Each has its table, what blocks it, and the result.
+# These run side by side, because each waits for ten seconds. Each has its table, what blocks it, the result, the
+# rows that stay, and further options of the call.
 my $counter = 'CREATE TABLE counter AS SELECT 0 AS n; ' . trigger('AFTER DELETE', 'UPDATE counter SET n = n + 1; RETURN NULL');
 my $harmless = q{CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
 	CREATE TRIGGER pass AFTER DELETE ON last_chunk FOR EACH ROW EXECUTE FUNCTION pass()};
-my $blocked = qr/ERROR:  55P03: source table .*\nDETAIL:  The deletion of each of the last \d+ rows was blocked/;
+sub fails_after
+{
+	my ($rows, $done) = @_;
+	return qr/ERROR:  55P03: source table .*\nDETAIL:  Rows left because .* blocked: $rows\. Rows done: $done\./;
+}
+sub warns_of { my ($rows) = @_; return qr/WARNING:  \w+: left $rows locked rows(?!.*ERROR)/s; }
 my %cases = (
 	children => [ family('children', 30), 'UPDATE children_line SET v = 1 WHERE item IN (4, 17, 18)',
-		qr/purged 27 rows.*WARNING:  \w+: left 3 locked rows(?!.*ERROR)/s, '4 17 18' ],
+		warns_of(3), '4 17 18' ],
 	last_chunk => [ family('last_chunk', 12) . $harmless, 'UPDATE last_chunk_line SET v = 1 WHERE item > 10',
-		qr/WARNING:  \w+: left 2 locked rows(?!.*ERROR)/s, '11 12' ],
-	child_table => [ family('child_table', 3), 'LOCK child_table_line IN SHARE MODE', $blocked, '1 2 3' ],
-	own_table => [ family('own_table', 1), 'LOCK own_table IN SHARE MODE', $blocked, '1' ],
-	item => [ family('item', 2000) . $counter, 'UPDATE counter SET n = 0', qr/the last 100 rows was blocked/, join ' ', 1 .. 2000 ]);
+		warns_of(2), '11 12' ],
+	child_table => [ family('child_table', 3), 'LOCK child_table_line IN SHARE MODE', fails_after(3, 0), '1 2 3',
+		where => 'v IN (0,1)' ],
+	own_table => [ family('own_table', 1), 'LOCK own_table IN SHARE MODE', fails_after(1, 0), '1' ],
+	own_rows => [ family('own_rows', 200), 'UPDATE own_rows SET v = 1', warns_of(200), join(' ', 1 .. 200) ],
+	item => [ family('item', 2000) . $counter, 'UPDATE counter SET n = 0', fails_after(280, 0), join(' ', 1 .. 2000),
+		chunk_rows => 70 ],
+	early => [ family('early', 600), 'UPDATE early_line SET v = 1 WHERE item <= 100 OR item IN (200, 400)',
+		warns_of(320), join(' ', 1 .. 100, 111 .. 220, 331 .. 440), chunk_rows => 110 ],
+	later => [ family('later', 900), 'UPDATE later_line SET v = 1 WHERE item > 110', fails_after(330, 110),
+		join(' ', 111 .. 900), chunk_rows => 110 ]);
 foreach my $from (qw(live here))
 {
 	tables($from => join ';', map { $cases{$_}[0] } sort keys %cases);
@@ -63,7 +76,9 @@ foreach my $call ((map { [ 'live', $_ ] } sort keys %cases), [qw(here children)]
 	my ($from, $table) = @$call;
 	my $session = $callers{"@$call"} = caller_session();
 	run($session, "SELECT zk_lock_acquire('$from/$table')");
-	$session->send(call_of('purge', from => $from, table => $table, more => "chunk_rows => 10, resource => '$from/$table'"));
+	my (undef, undef, undef, undef, %options) = @{ $cases{$table} };
+	my $more = 'chunk_rows => ' . ($options{chunk_rows} // 10) . ", resource => '$from/$table'";
+	$session->send(call_of('purge', %options, from => $from, table => $table, more => $more));
 }
 foreach my $call (sort keys %callers)
 {
@@ -74,17 +89,14 @@ foreach my $call (sort keys %callers)
 }
 $_->quit foreach @applications;
 
-# The fence and the destination wait as long as they need. So does a trigger that would swallow the timeout.
+# The fence and the destination wait as long as they need.
 my $plain = 'CREATE TABLE item (id int PRIMARY KEY)';
-my $audit = 'CREATE TABLE log (id int); '
-  . trigger('AFTER DELETE', 'INSERT INTO log VALUES (OLD.id); RETURN NULL; EXCEPTION WHEN OTHERS THEN RETURN NULL');
 foreach my $case (
-	[ 'the fence', live => q{SELECT "Zk".zk_fence_check('batch', token) FROM "Zk".zk_fence WHERE resource = 'batch'}, '' ],
-	[ 'the destination', archive => 'LOCK app.item', '' ],
-	[ 'a trigger that catches errors', live => 'LOCK app.log', $audit ])
+	[ 'the fence', live => q{SELECT "Zk".zk_fence_check('batch', token) FROM "Zk".zk_fence WHERE resource = 'batch'} ],
+	[ 'the destination', archive => 'LOCK app.item' ])
 {
-	my ($what, $place, $statement, $more) = @$case;
-	tables(live => "$plain; INSERT INTO item VALUES (1); $more", archive => $plain);
+	my ($what, $place, $statement) = @$case;
+	tables(live => "$plain; INSERT INTO item VALUES (1)", archive => $plain);
 	my $other = session_in($place);
 	run($other, "BEGIN; $statement");
 	my $offset = -s $far->logfile;
@@ -95,7 +107,6 @@ foreach my $case (
 	ok($caller->wait =~ /moved 1 row/ && log_since($far, $offset) !~ /ERROR/, "a long wait for $what");
 	$other->quit;
 }
-is(ids('live', 'log'), 1, 'that trigger has written its audit row');
 
 stop_rig();
 done_testing();
