@@ -140,10 +140,14 @@ static void
 test_order(void)
 {
 	Note		note = {.len = 0};
+	ZklRuns		runs;
 
 	for (int i = 1; i <= 30; i++)
 		store(&note, attempt(i, 0, i % 2 == 0 ? ZKL_RUN_LOST : ZKL_RUN_FAILED, "22012: division by zero"));
 	CHECK_STR(summary(&note), "30 lost, 1 failed", "a tick keeps its first and its latest failure");
+	runs = entries_of(note.data, note.len);
+	CHECK(zkl_runs_have_failure(&runs, NOW) && !zkl_runs_have_failure(&runs, NOW + ZKL_CALENDAR_DAY),
+		  "only that tick has failed");
 	store(&note, attempt(31, 1, ZKL_RUN_FAILED, ""));
 	CHECK_STR(summary(&note), "31 failed, 30 lost, 1 failed", "the next tick has its own");
 	store(&note, attempt(20, 0, ZKL_RUN_FAILED, ""));
@@ -201,6 +205,10 @@ test_record(void)
 	CHECK(run.outcome == ZKL_RUN_LOST && run.rows == 500, "it keeps the count when it is lost");
 	zkl_status_correct(&record, NOW, 0, NOW + 2);
 	CHECK(zkl_run_from_record(&record).outcome == ZKL_RUN_DONE, "the progress can prove it done");
+	run = zkl_run_from_record(&record);
+	CHECK(strstr(zkl_run_shown_error(&run), "no report") != NULL, "it then has a remark");
+	run.duration = 1;
+	CHECK_STR(zkl_run_shown_error(&run), "", "which its report removes");
 	record.mode = ZKL_JOB_NO_RETRY;
 	CHECK(zkl_run_from_record(&record).outcome == ZKL_RUN_LOST, "but not in mode \"no retry\"");
 
@@ -208,6 +216,58 @@ test_record(void)
 	CHECK_INT(stored(&record).rows, ZKL_NO_ROWS, "the next attempt begins without a count");
 	zkl_status_report(&record, &report);
 	CHECK(zkl_run_from_record(&record).token == 0, "an attempt that has reported writes its own entry");
+}
+
+/* Starts an attempt, and lets it fail. Its report is applied twice, as after a lost reply. */
+static void
+fail_attempt(ZklRecord *record, int64_t token, const char *error, ZklErrorUse use)
+{
+	ZklTurnCall call = {.tick = NOW, .now = NOW + token, .closes_at = ZKL_CALENDAR_NEVER};
+	ZklReport	report = {.ending = ZKL_ENDING_FAILED, .token = token, .duration = 1, .now = NOW + token};
+
+	report.error = error;
+	report.error_use = use;
+	zkl_status_abandon(record);
+	zkl_status_start(record, &call, "a", token);
+	for (int i = 0; i < 2; i++)
+	{
+		zkl_status_report(record, &report);
+		(void) zkl_status_enforce_limit(record);
+		*record = stored(record);
+	}
+}
+
+static void
+test_cause(void)
+{
+	static const char scheduled[] = "{\"mode\":\"retry\",\"schedule\":\"@daily\",\"zone\":\"UTC\"}";
+	ZklTurnCall call = {.tick = NOW, .now = NOW + 7, .closes_at = ZKL_CALENDAR_NEVER};
+	ZklReport	overtaken = {.ending = ZKL_ENDING_FAILED, .token = 7, .duration = 1, .error = "its cause"};
+	ZklRecord	record;
+
+	(void) zkl_record_read(scheduled, strlen(scheduled), &record);
+	fail_attempt(&record, 1, "cause", ZKL_ERROR_REPLACES);
+	fail_attempt(&record, 2, "late", ZKL_ERROR_IS_OMITTED);
+	CHECK_STR(record.error, "cause", "a late retry keeps the cause");
+	CHECK(record.failures == 2 && record.error_at == NOW + 1, "and its time, but counts as a failure");
+	fail_attempt(&record, 3, "slow", ZKL_ERROR_IS_APPENDED);
+	fail_attempt(&record, 4, "slow", ZKL_ERROR_IS_APPENDED);
+	CHECK_STR(record.error, "cause; then slow", "retries that have worked add their error once");
+	fail_attempt(&record, 5, "other", ZKL_ERROR_REPLACES);
+	CHECK_STR(record.error, "other", "any other error replaces the cause");
+
+	zkl_status_note(&record, "a note", NOW);
+	fail_attempt(&record, 6, "late", ZKL_ERROR_IS_OMITTED);
+	CHECK_STR(record.error, "late", "a text that belongs to no attempt is not kept");
+
+	zkl_status_start(&record, &call, "b", 7);
+	fail_attempt(&record, 8, "late", ZKL_ERROR_IS_OMITTED);
+	zkl_status_report(&record, &overtaken);
+	CHECK_STR(record.error, "its cause", "the cause can arrive after the late retry");
+
+	record.max_attempts = 1;
+	fail_attempt(&record, 9, "late", ZKL_ERROR_IS_OMITTED);
+	CHECK_STR(record.error, "the tick is skipped after 1 failed attempt; its cause", "max_attempts names the cause");
 }
 
 static void
@@ -238,6 +298,7 @@ main(void)
 	test_bounds();
 	test_order();
 	test_record();
+	test_cause();
 	test_deadline();
 	return check_done();
 }

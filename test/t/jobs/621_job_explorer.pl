@@ -34,6 +34,12 @@ my %faults = (
 	'a first tick is missed in silence' => [ 2, 'call.c', 'if (is_new &&', 'if (false &&' ],
 	'zk_job_run ignores the skip' => [ 1, 'call.c', 'make_plan(call, record, zkl_status_excluded(record))', 'make_plan(call, record, ZKL_CALENDAR_NONE)' ],
 	'a missing row replaces the error of an attempt' => [ 5, 'call.c', 'if (!keeps_error)', 'if (true)' ],
+	'an added tick waits for the turn of a dead server' =>
+	  [ 9, 'change.c', 'zkl_turns_success(&record->turns, false);', '(void) 0;' ],
+	'a broken caller uses up an added tick' => [ 4, 'change.c', ' && record->max_attempts == 0)', ')' ],
+	'a late retry replaces the cause' => [ 5, 'status.c', 'if (!keeps_cause &&', 'if (' ],
+	'a late attempt shows the error of another tick' =>
+	  [ 5, 'call.c', 'record->failures > 0 && record->tick == turn.tick;', 'record->failures > 0;' ],
 	'a key is not stored' => [ 7, 'record.c', 'record->unreported && record->attempt_timeout != record->timeout', 'false' ]);
 
 sub object
