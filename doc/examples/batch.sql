@@ -1,8 +1,8 @@
--- batch.sql - a batch of several transactions that only one of several servers runs at a time.
+-- batch.sql - work in several transactions, which only one of several servers runs at a time.
 --
 --	psql -X -f batch.sql jobs
 --
--- Exit status 0: the batch is done, or was skipped because it is already running (reported on standard error).
+-- Exit status 0: the work is done, or was skipped because it is already running (reported on standard error).
 -- Exit status 3: an error. After ZK001 (the lock was lost), the current step is not committed.
 -- Exit status 2: the connection was lost, and the current step may have committed.
 -- After 2 or 3, run it again. The lock is released when the connection ends.

@@ -1,7 +1,7 @@
 -- chunked_update.sql - update many rows of another database, and commit after each chunk.
 --
 -- This is the command of a job named "clear", in mode "retry": CALL clear_amounts($1). The schema src has
--- the foreign tables item and zk_fence_remote of that database. doc/batches.md has the rules.
+-- the foreign tables item and zk_fence_remote of that database. doc/job-commands.md has the rules.
 --
 -- The update must make its own condition false. The remaining rows then tell the next attempt where to
 -- continue, and the loop ends.

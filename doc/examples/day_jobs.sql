@@ -1,4 +1,4 @@
--- day_jobs.sql - three commands for a job in mode "target". doc/batches.md has their conditions.
+-- day_jobs.sql - three commands for a job in mode "target". doc/job-commands.md has their conditions.
 --
 -- The schemas src and dst have the foreign tables of the source and the destination.
 --

@@ -2,7 +2,7 @@
 --
 -- This is the command of a job named "send-both", in mode "retry": CALL send_to_both($1). The schema src
 -- has the source's table item. The schemas dst and dst2 have item and zk_fence_remote of the two
--- destinations, which must be different databases. doc/batches.md has the rules.
+-- destinations, which must be different databases. doc/job-commands.md has the rules.
 --
 -- Each destination records the tick in the transaction that writes its rows. "passed" is false if an
 -- earlier attempt has done that. Keep the calls of zk_fence_present: they make the commit fail if a

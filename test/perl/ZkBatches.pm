@@ -1,4 +1,4 @@
-# ZkBatches - run the procedures and the jobs of doc/batches.md, interrupt them, and compare the final rows.
+# ZkBatches - run the jobs of doc/batches.md and doc/job-commands.md, interrupt them, and compare the final rows.
 #
 # A "step" is a writing statement or the commit of written rows. Triggers number the steps in each database.
 # A "trial" runs two ticks of a recipe, holds it at one step, and causes one fault there. An application
@@ -21,12 +21,12 @@ use ZkTest;
 
 our @EXPORT_OK = qw(set_up tear_down guide twice recipe trial interruptions check_recipes);
 
-my %block = map { ($_->{name} => $_) } blocks_of('doc/batches.md');
+my %block = map { ($_->{name} => $_) } map { blocks_of("doc/$_.md") } qw(batches job-commands);
 
 # The procedures of day_jobs.sql count as blocks, under the names that their comments begin with.
 my $day_jobs = PostgreSQL::Test::Utils::slurp_file('doc/examples/day_jobs.sql');
 $block{ lc $1 } = { text => $2 } while $day_jobs =~ /^-- ([\w-]+): [^\n]*\n(CREATE .*?^END \$\$;\n)/msg;
-my %database = (src => 'live', dst => 'archive', dst2 => 'mirror', here => 'postgres');
+my %database = (src => 'shop', dst => 'history', dst2 => 'mirror', here => 'jobs');
 my ($zk, $node, $caller, %admin, %writer);
 
 # The ticks are at 02:00 on two past days. Each row has an id, and its time in minutes after the first tick.
@@ -94,31 +94,48 @@ sub set_up
 	my $reader = reader_session($node, 'postgres');
 	my $follow = sub { check_output($block{$_}, $reader->query(guide($_)), "block $_") foreach @_ };
 	$follow->(qw(databases source destination servers schedule dry-run run));
-	is(join(' ', map { sql($node, 'SELECT count(*) FROM item', $_) } qw(live archive)), '1 2500', 'the example moves the old rows');
-	run($reader, 'RESET ROLE');
+	is(join(' ', map { sql($node, 'SELECT count(*) FROM event', $_) } qw(shop history)), '1 2500',
+		'the example moves the old rows');
+
+	# What doc/job-commands.md presupposes, and a second destination
+	run($reader, "RESET ROLE; CREATE EXTENSION postgres_fdw; CREATE DATABASE mirror");
+	sql($node, q{CREATE EXTENSION zklock; SELECT zk_grant('archiver', 'fence')}, 'mirror');
+	foreach my $name (qw(shop history mirror))
+	{
+		my $privileges = $name eq 'shop' ? 'SELECT, UPDATE, DELETE' : 'SELECT, INSERT';
+		sql($node, <<"END", $name);
+CREATE TABLE item (id bigint PRIMARY KEY, amount numeric, at timestamptz);
+GRANT $privileges ON item TO archiver
+END
+		run($reader, <<"END");
+CREATE SERVER $name FOREIGN DATA WRAPPER postgres_fdw
+	OPTIONS (host '127.0.0.1', port '@{[ $node->port ]}', dbname '$name', batch_size '100');
+CREATE USER MAPPING FOR PUBLIC SERVER $name OPTIONS (user 'archiver', password 'change me');
+GRANT USAGE ON FOREIGN SERVER $name TO archiver
+END
+	}
 	$follow->(qw(import fan-out fan-out-run));
-	run($reader, "RESET ROLE; CREATE DATABASE mirror;\n\\connect mirror\n" . guide('destination') . <<"END");
-CREATE SERVER mirror FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '127.0.0.1', port '@{[ $node->port ]}', dbname 'mirror');
-CREATE USER MAPPING FOR PUBLIC SERVER mirror OPTIONS (user 'batch', password 'change me');
-CREATE SCHEMA dst2 AUTHORIZATION batch;
+	run($reader, <<'END');
+RESET ROLE;
+CREATE SCHEMA dst2 AUTHORIZATION archiver;
 IMPORT FOREIGN SCHEMA public LIMIT TO (item, zk_fence_remote) FROM SERVER mirror INTO dst2;
-GRANT ALL ON ALL TABLES IN SCHEMA dst2 TO batch
+GRANT ALL ON ALL TABLES IN SCHEMA dst2 TO archiver
 END
 	$reader->quit;
 
 	%admin = map { ($_ => ZkTest::Session->new($node, database => $database{$_})) } keys %database;
 	%writer = map { ($_ => ZkTest::Session->new($node, database => $database{$_})) } qw(src here);
 	run($_, 'SET session_replication_role = replica; SET search_path = public, here') foreach values %writer;
-	run($admin{dst}, 'CREATE TABLE total (day timestamptz, amount numeric); GRANT ALL ON total TO batch');
+	run($admin{dst}, 'CREATE TABLE total (day timestamptz, amount numeric); GRANT ALL ON total TO archiver');
 	run($admin{here}, <<'END');
-SELECT zk_grant('batch', 'fence');
-CREATE SCHEMA here AUTHORIZATION batch CREATE TABLE item (LIKE src.item, PRIMARY KEY (id));
-SET ROLE batch;
-IMPORT FOREIGN SCHEMA public LIMIT TO (total) FROM SERVER archive INTO dst;
+SELECT zk_grant('archiver', 'fence');
+CREATE SCHEMA here AUTHORIZATION archiver CREATE TABLE item (LIKE src.item, PRIMARY KEY (id));
+SET ROLE archiver;
+IMPORT FOREIGN SCHEMA public LIMIT TO (total) FROM SERVER history INTO dst;
 RESET ROLE
 END
 	add_triggers($admin{$_}, 'item', $_ eq 'dst' ? 'total' : ()) foreach keys %admin;
-	$caller = ZkTest::Session->new($node, user => 'batch');
+	$caller = ZkTest::Session->new($node, database => 'jobs', user => 'archiver');
 	return $node;
 }
 
@@ -129,7 +146,7 @@ sub tear_down
 	return;
 }
 
-# recipe($block, %options): a batch with chunks of two rows. The job has the block's name.
+# recipe($block, %options): a job with chunks of two rows. The job has the block's name.
 #
 #	sql			its procedures, instead of the block's
 #	from, to	the schemas of the source and of the destinations; "here" is in the job's database
@@ -172,7 +189,7 @@ sub terminate_caller
 	my ($call) = @_;
 	run($admin{here}, 'SELECT pg_terminate_backend(' . $caller->backend . ')');
 	$caller->wait // croak 'the caller does not end';
-	$caller = ZkTest::Session->new($node, user => 'batch');
+	$caller = ZkTest::Session->new($node, database => 'jobs', user => 'archiver');
 	await('the release', sub { run($admin{here}, "SELECT count(*) FROM zk_lock_queue('" . job_of($call) . "')") eq '0' });
 	return;
 }

@@ -1,4 +1,4 @@
-# A reader follows the README and the three guides, one after the other, on one server. Every block
+# A reader follows the README and the four guides, one after the other, on one server. Every block
 # runs, and prints what its page shows. ZkManual has the rules for the comparison.
 #
 # Debian's commands need root, so this test does their work with its own servers. test/package runs
@@ -141,6 +141,8 @@ sub follow
 	foreach my $block (blocks_of($page))
 	{
 		next if $block->{name} eq (on_etcd() ? 'zookeeper' : 'etcd');
+		next if $block->{name} eq 'overview';    # it precedes the installation, so 088_readme runs it
+		next if $block->{name} eq 'children';    # it is a job's command, which 815_batches runs
 		(delete $before{ $block->{name} } // sub { })->();
 		my $printed = $block->{language} eq 'sql' ? run_sql($block->{text}) : join '', map { run_shell($_) } commands_of($block->{text});
 		$block->{output} =~ s/\bZooKeeper\b/etcd/g if on_etcd() && defined $block->{output};
@@ -161,13 +163,16 @@ sub stop_coordinator_during_sleep
 
 follow('README.md',
 	abort => sub { $meanwhile = \&stop_coordinator_during_sleep },
-	schedule => sub {
+	guard => sub {
 		is($session{''}->query('\echo :LAST_ERROR_SQLSTATE'), 'ZK001', 'the abort has the SQLSTATE that the README names');
 		$zk->start_node(1);
 	},
 	remove => sub { is(sql($node{5440}, slurp_file('README.md') =~ /`(SELECT zk_job_unschedule.*?)`/), 't', 'the job is removed') });
 follow('doc/usage.md');
 follow('doc/fencing.md');
+
+follow('doc/batches.md');
+is(sql($node{5440}, q{SELECT zk_job_unschedule('archive')}), 't', 'the job of the batches is removed');
 
 # The queries under "Did it run?" must show a job that fails beside one that succeeds.
 sub break_billing

@@ -1,5 +1,5 @@
-# The procedures and jobs of doc/batches.md leave the right rows after a sample of interruptions, and the
-# forms that the guide warns of do not. 817_batches_all_steps tries every interruption.
+# The jobs of doc/batches.md and doc/job-commands.md leave the right rows after a sample of interruptions, and the
+# forms that the manual warns of do not. 817_batches_all_steps tries every interruption.
 #
 # Either coordinator will do.
 
@@ -7,6 +7,7 @@ use strict;
 use warnings;
 
 use List::Util qw(first);
+use PostgreSQL::Test::Utils qw(slurp_file);
 use Test::More;
 use ZkBatches qw(set_up tear_down guide twice recipe trial interruptions check_recipes);
 use ZkTest;
@@ -62,17 +63,22 @@ my $tick = q{'2020-01-02 02:00Z'};
 sub new_tables
 {
 	my $create = <<"END";
-DROP TABLE IF EXISTS item, line CASCADE;
+DROP TABLE IF EXISTS item, orders, order_line CASCADE;
 CREATE TABLE item (%s, PRIMARY KEY (id, at)) PARTITION BY HASH (id);
 CREATE TABLE odd PARTITION OF item FOR VALUES WITH (MODULUS 2, REMAINDER 0);
 CREATE TABLE even PARTITION OF item FOR VALUES WITH (MODULUS 2, REMAINDER 1);
-CREATE TABLE line (id int PRIMARY KEY, item bigint, at timestamp, FOREIGN KEY (item, at) REFERENCES item ON DELETE CASCADE);
-GRANT ALL ON item, line TO batch;
+CREATE TABLE orders (id bigint, placed_at timestamp, PRIMARY KEY (id, placed_at)) PARTITION BY HASH (id);
+CREATE TABLE orders_0 PARTITION OF orders FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+CREATE TABLE orders_1 PARTITION OF orders FOR VALUES WITH (MODULUS 2, REMAINDER 1);
+CREATE TABLE order_line (order_id bigint, line_no int, placed_at timestamp, PRIMARY KEY (order_id, line_no),
+	FOREIGN KEY (order_id, placed_at) REFERENCES orders ON DELETE CASCADE);
+GRANT ALL ON item, orders, order_line TO archiver;
 END
-	sql($node, sprintf($create, 'at timestamp, amount numeric, id bigint'), 'archive');
-	sql($node, sprintf($create, 'id bigint, amount numeric, at timestamp') . <<'END', 'live');
+	sql($node, sprintf($create, 'at timestamp, amount numeric, id bigint'), 'history');
+	sql($node, sprintf($create, 'id bigint, amount numeric, at timestamp') . <<'END', 'shop');
 INSERT INTO item VALUES (1, 10, '2019-01-01'), (2, 20, '2019-12-31 20:00'), (3, 30, '2020-01-01 20:00'), (4, 40, '2020-01-02 01:55');
-INSERT INTO line SELECT id, id, at FROM item
+INSERT INTO orders SELECT id, at FROM item;
+INSERT INTO order_line SELECT id, id, at FROM item
 END
 	return;
 }
@@ -85,29 +91,35 @@ sub result_of
 	my $definition = $procedure ? "DROP PROCEDURE IF EXISTS $procedure;\n" . guide($block) : '';
 	my $command = $procedure ? "CALL $procedure($tick)" : guide($block) =~ s/\$1/timestamptz $tick/gr;
 	new_tables();
-	$node->safe_psql('postgres', <<"END", extra_params => [qw(-U batch)]);
+	$node->safe_psql('jobs', <<"END", extra_params => [qw(-U archiver)]);
 DROP FOREIGN TABLE src.item, dst.item;
-IMPORT FOREIGN SCHEMA public LIMIT TO (item) FROM SERVER live INTO src;
-IMPORT FOREIGN SCHEMA public LIMIT TO (item) FROM SERVER archive INTO dst;
+IMPORT FOREIGN SCHEMA public LIMIT TO (item) FROM SERVER shop INTO src;
+IMPORT FOREIGN SCHEMA public LIMIT TO (item) FROM SERVER history INTO dst;
 $definition
 SET timezone = 'Asia/Tokyo';
 CALL zk_job_run('$block/types', \$\$$command\$\$, '1 year', '2020-01-01', 'UTC')
 END
-	return join ' / ', map { sql($node, $query, $_) =~ s/\n/ /gr } qw(live archive);
+	return join ' / ', map { sql($node, $query, $_) =~ s/\n/ /gr } qw(shop history);
 }
 
 my $items = 'SELECT id, amount FROM item ORDER BY id';
 is(result_of('fan-out', $items), '1|10 2|20 3|30 4|40 / 3|30', 'the fan-out sends the day in UTC');
 is(result_of('watermark', $items), '1|10 2|20 3|30 4|40 / 1|10 2|20 3|30', 'the watermark keeps its margin');
-sql($node, 'DELETE FROM total', 'archive');
+sql($node, 'DELETE FROM total', 'history');
 result_of('roll-up', $items);
-is(sql($node, 'TABLE total', 'archive'), '2020-01-01 00:00:00+00|30', 'the roll-up adds that day up');
-is(result_of('children', 'SELECT i.id, l.id FROM item i FULL JOIN line l ON l.item = i.id ORDER BY 1'), '2|2 3|3 4|4 / 1|1', 'a parent moves with its child');
+is(sql($node, 'TABLE total', 'history'), '2020-01-01 00:00:00+00|30', 'the roll-up adds that day up');
+is(result_of('children', 'SELECT id, line_no FROM orders FULL JOIN order_line ON order_id = id ORDER BY 1'),
+	'2|2 3|3 4|4 / 1|1', 'a parent moves with its child');
+
+# A recipe can be pasted into the installed job, because that has the same statements.
+sub squeezed { my ($text) = @_; return $text =~ s/--.*|\s//gr; }
+ok(index(squeezed(slurp_file('doc/examples/archive_command.sql')), squeezed(guide('children'))) >= 0,
+	'the installed command has the recipe for children');
 
 # The guide's warning. Row 1 has the ctid of a row in the other partition.
 new_tables();
-$node->safe_psql('postgres', q{DELETE FROM src.item WHERE at < '2019-06-01'::timestamptz}, extra_params => [qw(-U batch)]);
-cmp_ok(sql($node, 'SELECT count(*) FROM item', 'live'), '<', 3, 'a DELETE through postgres_fdw hits another partition');
+$node->safe_psql('jobs', q{DELETE FROM src.item WHERE at < '2019-06-01'::timestamptz}, extra_params => [qw(-U archiver)]);
+cmp_ok(sql($node, 'SELECT count(*) FROM item', 'shop'), '<', 3, 'a DELETE through postgres_fdw hits another partition');
 
 tear_down();
 done_testing();

@@ -1,4 +1,4 @@
-# Each procedure and job of doc/batches.md leaves the right rows after each fault at each write and commit.
+# Each job of doc/batches.md and doc/job-commands.md leaves the right rows after each fault at each write and commit.
 #
 # Either coordinator will do.
 # Tier: long.
