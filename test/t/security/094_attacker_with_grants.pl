@@ -24,7 +24,7 @@ $grants = join '', $grants =~ /^```sql grants\n(.*?)^```$/msg or die 'no grants 
 foreach my $database ('postgres', 'app')
 {
 	$node->safe_psql($database, 'CREATE EXTENSION zklock') if $database eq 'app';
-	$node->safe_psql($database, $grants =~ s/'(?:app|batch)'/'worker'/gr);
+	$node->safe_psql($database, $grants =~ s/'(?:app|billing)'/'worker'/gr);
 	$node->safe_psql($database, 'GRANT EXECUTE ON FUNCTION zk_fence_check(text, bigint), zk_fence_guard() TO writer');
 	# trying is all that is stopped: what a role may make, it may make
 	$node->safe_psql($database, 'GRANT CREATE, USAGE ON SCHEMA public TO worker, writer, nobody');

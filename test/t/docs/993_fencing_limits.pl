@@ -1,0 +1,89 @@
+# The limits of fencing that doc/fencing.md and doc/fencing-rules.md name, each beside its remedy.
+#
+# Either coordinator will do.
+
+use strict;
+use warnings;
+
+use PostgreSQL::Test::Cluster;
+use Test::More;
+use ZkTest;
+
+# A server that does not preload zklock accepts any token.
+my $node = PostgreSQL::Test::Cluster->new('books');
+$node->init;
+$node->append_conf('postgresql.conf', "autovacuum = off\nwal_level = replica");
+$node->start;
+sql($node, 'CREATE EXTENSION zklock');
+my $writer = ZkTest::Session->new($node);
+my $present = q{SELECT zk_fence_check('r', 5)};
+
+my %guard = (
+	none => '',
+	statement => 'CREATE TRIGGER guard BEFORE INSERT ON %s',
+	before => 'CREATE TRIGGER guard BEFORE INSERT ON %s FOR EACH ROW',
+	after => 'CREATE TRIGGER guard AFTER INSERT ON %s FOR EACH ROW');
+foreach my $kind (sort keys %guard)
+{
+	sql($node, "CREATE TABLE t_$kind (a bigint, b bigint)");
+	sql($node, sprintf($guard{$kind}, "t_$kind") . q{ EXECUTE FUNCTION zk_fence_guard('r')}) if $guard{$kind};
+}
+sql($node, $present);
+
+# A check that PostgreSQL does not call
+my $stale = q{SELECT zk_fence_check('r', 4)};
+like($writer->query($stale), qr/ZK002/, 'the token is stale');
+foreach my $insert ("INSERT INTO %s SELECT 1 WHERE EXISTS ($stale)", "WITH unused AS ($stale) INSERT INTO %s SELECT 1")
+{
+	is($writer->query(sprintf "$insert RETURNING a", 't_none'), 1, "it is not checked in: $insert");
+	like($writer->query(sprintf $insert, 't_statement'), qr/ZK004/, 'but a guard refuses that write');
+}
+
+# Two connections of one holder. The timeout shows whether the second one waits.
+my $second = ZkTest::Session->new($node);
+$second->query(q{SET lock_timeout = '100 ms'});
+sql($node, <<'END');
+CREATE TABLE at_commit (token bigint);
+CREATE CONSTRAINT TRIGGER guard AFTER INSERT ON at_commit INITIALLY DEFERRED
+	FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('r', 'token')
+END
+is($writer->query("BEGIN; $present; INSERT INTO t_statement VALUES (1)"), '', 'one connection has written');
+like($second->query($present), qr/55P03/, 'and another one with the same token waits');
+is($writer->query('COMMIT; BEGIN; INSERT INTO at_commit VALUES (5)'), '', 'one has written under a deferred guard');
+is($second->query('INSERT INTO at_commit VALUES (5)'), '', 'and another one commits meanwhile');
+is($writer->query('COMMIT; SELECT count(*) FROM at_commit'), 2, 'both rows are there');
+like($second->query('INSERT INTO at_commit VALUES (4)'), qr/ZK002/, 'that guard refuses a stale token');
+
+# Returns the bytes of WAL that COPY writes for each row.
+sub wal_of_copy
+{
+	my ($kind) = @_;
+	my $start = sql($node, 'SELECT pg_current_wal_insert_lsn()');
+	my $rows = "1\t2\n" x 20_000;
+	$node->safe_psql('postgres', "BEGIN; $present;\nCOPY t_$kind FROM STDIN;\n$rows\\.\nCOMMIT");
+	return sql($node, "SELECT round((pg_current_wal_insert_lsn() - '$start') / 20000)");
+}
+my %wal = map { ($_ => wal_of_copy($_)) } qw(none before after);
+note join ', ', map { "$_: $wal{$_}" } sort keys %wal;
+cmp_ok($wal{before}, '>', 2 * $wal{none}, 'a BEFORE row guard more than doubles the WAL of COPY');
+cmp_ok($wal{after}, '<', 1.2 * $wal{none}, 'an AFTER guard does not');
+
+# Disabled guards
+sql($node, <<'END');
+CREATE FUNCTION require_r() RETURNS void STABLE LANGUAGE sql AS $$ SELECT zk_fence_require('r') $$;
+CREATE FUNCTION direct() RETURNS trigger STABLE LANGUAGE plpgsql AS $$
+	BEGIN PERFORM zk_fence_require('r'); RETURN NULL; END $$;
+CREATE FUNCTION indirect() RETURNS trigger STABLE LANGUAGE plpgsql AS $$ BEGIN PERFORM require_r(); RETURN NULL; END $$
+END
+sql($node, <<"END") foreach qw(direct indirect);
+CREATE TABLE t_$_ (a int);
+CREATE TRIGGER guard BEFORE INSERT ON t_$_ EXECUTE FUNCTION $_();
+ALTER TABLE t_$_ DISABLE TRIGGER guard
+END
+my $findings = sql($node, q{SELECT * FROM zk_check() WHERE status <> 'ok'});
+like($findings, qr/t_direct/, 'zk_check() reports a disabled guard that calls zk_fence_require');
+unlike($findings, qr/t_indirect/, 'but not one that reaches it through another function');
+
+$_->quit foreach $writer, $second;
+$node->stop;
+done_testing();
