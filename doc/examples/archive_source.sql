@@ -5,9 +5,21 @@
 --   psql -v table=public.event -v password='change me' -f archive_source.sql shop
 --
 -- The table needs a primary key, or a unique key without nulls.
--- You can run the file again, for another table or with a new password.
+--
+-- Run it once for each table. Write the name as in SQL: -v table='"Sales"."Order"' keeps the capitals.
+-- Each run sets the password, and keeps the privileges on other tables.
 
 \set ON_ERROR_STOP on
+
+\if :{?table} \else \set table '' \\ \endif
+\if :{?password} \else \set password '' \\ \endif
+
+SELECT :'table' = '' AS lacks_table, :'password' = '' AS lacks_password \gset
+\if :lacks_table
+DO $$ BEGIN RAISE 'the variable "table" is missing or empty' USING HINT = 'Add -v table=NAME.'; END $$;
+\elif :lacks_password
+DO $$ BEGIN RAISE 'the variable "password" is missing or empty' USING HINT = 'Add -v password=PASSWORD.'; END $$;
+\endif
 
 BEGIN;
 
