@@ -99,3 +99,45 @@ tests:
     promql_expr_test:
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 5h, exp_samples: []}
       - {expr: 'count(ALERTS{alertstate="firing", alertname="ZklockJobPaused"})', eval_time: 390m, exp_samples: [{labels: '{}', value: 1}]}
+
+  - name: dead servers
+    interval: 1m
+    input_series:
+      # The host has died; PostgreSQL has stopped; the host has never answered.
+      - {series: 'up{job="zklock", instance="host"}', values: '1x9 0x50'}
+      - {series: 'zklock_session_connected{job="zklock", instance="host"}', values: '1x9 stale'}
+      - {series: 'up{job="zklock", instance="postgres"}', values: '1x60'}
+      - {series: 'pg_up{job="zklock", instance="postgres"}', values: '1x9 0x50'}
+      - {series: 'up{job="zklock", instance="never"}', values: '0x60'}
+      # A server under another job_name, whose metrics have vanished.
+      - {series: 'up{job="db", instance="renamed"}', values: '1x60'}
+      - {series: 'zklock_session_connected{job="db", instance="renamed"}', values: '1x9 stale'}
+      # No alert: a restart, a retired server, a job's target, and a host without zklock.
+      - {series: 'up{job="zklock", instance="restarted"}', values: '1x9 0x2 1x47'}
+      - {series: 'zklock_session_connected{job="zklock", instance="restarted"}', values: '1x9 stale _ _ 1x47'}
+      - {series: 'up{job="zklock", instance="retired"}', values: '1x9 stale'}
+      - {series: 'zklock_session_connected{job="zklock", instance="retired"}', values: '1x9 stale'}
+      - {series: 'up{job="zklock", instance="target"}', values: '1x60'}
+      - {series: 'up{job="node", instance="other"}', values: '0x60'}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 14m, exp_samples: [{labels: '{}', value: 1}]}
+      - expr: count by (alertname, instance) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 1h
+        exp_samples:
+          - {labels: '{alertname="ZklockServerDown", instance="host"}', value: 1}
+          - {labels: '{alertname="ZklockServerDown", instance="postgres"}', value: 1}
+          - {labels: '{alertname="ZklockServerDown", instance="never"}', value: 1}
+          - {labels: '{alertname="ZklockServerDown", instance="renamed"}', value: 1}
+
+  - name: a job that stops at its deadline three times, and then finishes
+    interval: 1m
+    input_series:
+      - {series: 'zklock_job_run_stops{name="archive", outcome="stopped", instance="a"}', values: '1x9 2x9 3x9 stale'}
+      - {series: 'zklock_job_run_stops{name="archive", outcome="stopped", instance="b"}', values: '1x9 2x9 3x9 stale'}
+      - {series: 'zklock_job_run_stops{name="archive", outcome="done", instance="a"}', values: '_x30 0x9'}
+    promql_expr_test:
+      - {expr: 'count(ALERTS)', eval_time: 15m, exp_samples: []}
+      - expr: count by (alertname, name) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples: [{labels: '{alertname="ZklockJobStopped", name="archive"}', value: 1}]
+      - {expr: 'count(ALERTS)', eval_time: 35m, exp_samples: []}

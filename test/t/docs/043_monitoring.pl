@@ -75,7 +75,8 @@ while (my ($name, $query, $metrics) = splice @queries, 0, 3)
 	my $answer = run("SELECT string_agg(key, ' ') FROM (SELECT * FROM ($query) q LIMIT 1) q, json_each(row_to_json(q))");
 	is($answer, "@columns", "postgres_exporter: $name has the columns that it names");
 	is(run($query), 'backup|failing|1', 'postgres_exporter: the state of each stored job') if $name eq 'zklock_job';
-	like(run($query), qr/\Abackup\|failed\|[\d.]+\|[\d.]+\|\z/, 'postgres_exporter: its latest attempt') if $name eq 'zklock_job_run';
+	like(run($query), qr/\Abackup\|failed\|[\d.]+\|[\d.]+\|\|0\z/, 'postgres_exporter: its latest attempt')
+	  if $name eq 'zklock_job_run';
 	# an alert on a series that is absent never fires
 	is(run("SELECT state, count FROM ($query) q ORDER BY state"), "held|1\nlapsed|0\nlost|0\nreleasing|0\nwaiting|1", 'postgres_exporter: every state of a lock is there')
 	  if $name eq 'zklock_locks';
