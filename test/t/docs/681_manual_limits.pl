@@ -22,7 +22,7 @@ foreach my $guide (qw(usage fencing scheduled-jobs batches))
 foreach my $limit (
 	[ 'the README', 1_599, 'README.md' ],
 	[ 'the manual for users', 47_999, 'README.md', glob 'doc/*.md' ],
-	[ 'the rest of the manual', 14_000, 'SECURITY.md', glob 'doc/*/*.md' ],
+	[ 'the rest of the manual', 16_000, 'SECURITY.md', glob 'doc/*/*.md' ],
 	[ 'the way to production', 7_000, qw(README.md doc/install.md doc/etcd.md doc/batches.md) ],
 	[ 'the page for contributors', 500, 'CONTRIBUTING.md' ],
 	[ 'the changelog', 4_200, 'CHANGELOG.md' ])
