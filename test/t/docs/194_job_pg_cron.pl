@@ -101,8 +101,9 @@ like(slurp_file($ledger->logfile), qr/identity="billing" method=scram-sha-256/, 
 is(sql($servers[$_], q{SELECT string_agg(subject || ': ' || detail, ' ') FROM zk_check() WHERE status <> 'ok' AND subject ~ '^(job|server)'}, $_ ? 'app' : 'postgres'),
 	'', 'zk_check finds no problem with the job on ' . $servers[$_]->name) foreach 0, 1;
 
-# The recipes of doc/operations.md and doc/troubleshooting.md. The first host of the target is down.
-my %recipe = map { slurp_file("$doc/$_.md") =~ /^```sql ([\w-]+)\n(.*?)^```$/msg } qw(operations troubleshooting);
+# The recipes of the manual for operators. The first host of the target is down.
+my %recipe = map { slurp_file("$doc/$_.md") =~ /^```sql ([\w-]+)\n(.*?)^```$/msg }
+  qw(operations troubleshooting internals/jobs);
 my $down = PostgreSQL::Test::Utils::tempdir_short();
 sql($_, 'UPDATE cron.job SET active = false') foreach @servers;
 sql($servers[0], $recipe{'target-hosts'} =~ s/ledger1\.example,ledger2\.example/$down,$host/r);

@@ -6,6 +6,7 @@ use strict;
 use warnings;
 
 use PostgreSQL::Test::Cluster;
+use PostgreSQL::Test::Utils qw(slurp_file);
 use Test::More;
 use ZkTest;
 
@@ -25,7 +26,7 @@ my %guard = (
 	after => 'CREATE TRIGGER guard AFTER INSERT ON %s FOR EACH ROW');
 foreach my $kind (sort keys %guard)
 {
-	sql($node, "CREATE TABLE t_$kind (a bigint, b bigint)");
+	sql($node, "CREATE TABLE t_$kind (a bigint, b bigint, c int)");
 	sql($node, sprintf($guard{$kind}, "t_$kind") . q{ EXECUTE FUNCTION zk_fence_guard('r')}) if $guard{$kind};
 }
 sql($node, $present);
@@ -59,14 +60,15 @@ sub wal_of_copy
 {
 	my ($kind) = @_;
 	my $start = sql($node, 'SELECT pg_current_wal_insert_lsn()');
-	my $rows = "1\t2\n" x 20_000;
+	my $rows = "1\t2\t3\n" x 20_000;
 	$node->safe_psql('postgres', "BEGIN; $present;\nCOPY t_$kind FROM STDIN;\n$rows\\.\nCOMMIT");
 	return sql($node, "SELECT round((pg_current_wal_insert_lsn() - '$start') / 20000)");
 }
 my %wal = map { ($_ => wal_of_copy($_)) } qw(none before after);
-note join ', ', map { "$_: $wal{$_}" } sort keys %wal;
-cmp_ok($wal{before}, '>', 2 * $wal{none}, 'a BEFORE row guard more than doubles the WAL of COPY');
-cmp_ok($wal{after}, '<', 1.2 * $wal{none}, 'an AFTER guard does not');
+my ($plain, $guarded) = slurp_file('doc/fencing-rules.md') =~ /WAL\sfrom\s(\d+)\sto\s(\d+)\sbytes/ or die 'no figures';
+cmp_ok(abs($wal{none} - $plain), '<=', 2, "COPY writes $wal{none} bytes of WAL for each row");
+cmp_ok(abs($wal{before} - $guarded), '<=', 2, "with a BEFORE row guard, it writes $wal{before}");
+cmp_ok(abs($wal{after} - $plain), '<=', 2, "with an AFTER guard, it writes $wal{after}");
 
 # Disabled guards
 sql($node, <<'END');
