@@ -40,7 +40,7 @@ sub section_capacity
 		return "| $what | " . join(' | ', map { defined $_->{$field} ? sprintf("%s ($format)", @$_{ $field, @measured }) : '' } @rows{@products}) . ' |';
 	};
 	write_capacity(\@products,
-		$estimate->('One processor, with idle servers', 'servers', '%s a second each', 'server'),
+		$estimate->('One processor, with idle servers', 'servers', 'each takes %s of a second', 'server'),
 		(map { $estimate->("One processor, with $_->[1]", "$_->[0] cycles", '%s each, at %s', "$_->[0] cycle", "$_->[0] rate") }
 			[ batched => sprintf 'cycles from %d connections on each of %d servers', CLIENTS, LOADED ],
 			[ single => sprintf 'cycles from one connection on each of %d servers, with pauses', SERVERS ],
@@ -266,7 +266,7 @@ sub write_capacity
 **On ZooKeeper**, the first limit is the rate of new names (`'order/' || id`). Each leaves a directory, and the leader
 removes at most 10,000 a minute (the Java property `znode.container.maxPerMinute`). At a higher rate they fill the heap, and
 the node slows down or stops responding. Raise that property, or map the IDs to a fixed set of names. With reused names, the
-limit is the disk: every node writes twice for an unbatched lock, a slow fsync limits throughput before the processor does,
+limit is the disk: every node writes twice for a lock that is requested alone, a slow fsync limits throughput before the processor does,
 and the log grows until `autopurge` runs. One server is limited to 900 kB of paths, about 9,000 locks with names of 30 bytes. Clients that read a
 lock's whole queue, such as Curator, reject responses above 1 MB, or about 17,000 contenders; zklock accepts them.
 END
@@ -285,7 +285,7 @@ END
 			. 'acquisition and one release of a lock. A figure before parentheses is a linear extrapolation from the measurement in them.'),
 		"\n", table('| | ' . join(' | ', @$products) . ' |', @rows), "\n",
 		wrapped('Plan with the rows for one connection on each server. Many connections of one server cost less, because its worker '
-			. 'batches their requests. Keep half of the leader\'s processor idle: a busy node responds late, which shortens the '
+			. 'sends their requests together. Keep half of the leader\'s processor idle: a busy node responds late, which shortens the '
 			. 'servers\' leases. Give a node at least twice the heap that its locks use, to allow for garbage, and give etcd memory '
 			. 'for its database too.'),
 		"\n",
