@@ -24,7 +24,7 @@ my $old = q{at < now() - interval '30 days'};
 my $aged = q{now() - interval '40 days' + n * interval '1 ms'};
 my ($live, $archive, @relays, %ports);
 
-# The tables: their columns, a further statement, and the values of row n. "guide" is that of doc/batches.md.
+# The tables: their columns, a further statement, and the values of row n.
 my %shapes = (
 	guide => [ 'id bigint PRIMARY KEY, amount numeric, at timestamptz', '', "n, n, $aged" ],
 	random => [ 'id uuid PRIMARY KEY, amount numeric, at timestamptz',
@@ -168,11 +168,12 @@ sub peak_memory
 	my ($home) = @_;
 	fill($home, 'wide', 2000);
 	my $session = $home->session;
-	my $peak = 0;
+	my ($peak, $until) = (0, time + 300);
 	$session->query(q{SELECT zk_lock_acquire('batch')});
 	$session->send(statement_for('move', 'near') . '; SELECT zk_lock_release_all()');
 	while ($live->query('SELECT EXISTS (TABLE item)') eq 't')
 	{
+		die "the move of wide rows has not ended\n" if time > $until;
 		my @backends = map { split /\n/, $_->query(q{SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend'}) } $home, $live, $archive;
 		foreach my $pid ((@backends) x 100)
 		{

@@ -8,14 +8,13 @@ use strict;
 use warnings;
 
 use Exporter 'import';
-use Time::HiRes qw(time);
 
 use BenchMeasure;
 use BenchServer;
 
-our @EXPORT_OK = qw(fenced_forms start_fenced run_fenced start_tenants write_tenants);
+our @EXPORT_OK = qw(fenced_forms start_fenced run_fenced);
 
-use constant { TRANSACTIONS_PER_SECOND => 200, TENANT_ROWS => 10_000 };
+use constant TRANSACTIONS_PER_SECOND => 200;
 
 my $token = q{zk_fencing_token('tenant/1')};
 my $insert = 'INSERT INTO %s VALUES (1, %s)';
@@ -71,47 +70,16 @@ END
 	return ($holder, values %server);
 }
 
-# Each transaction acquires the lock, so each has a new token. Returns the result of pgbench.
+# Returns the result of pgbench. Each transaction acquires the lock, and so has a new token. With $keeps_lock,
+# the session acquires it once instead.
 sub run_fenced
 {
-	my ($holder, $statements, $for) = @_;
-	return $holder->pgbench(script => "BEGIN;\nSELECT zk_xact_lock_acquire('tenant/1');\n$statements;\nCOMMIT;\n",
-		define => { connected => 'false' }, transactions => TRANSACTIONS_PER_SECOND * $for);
-}
-
-# Returns a server with the schemas "extension" and "file". Each has that kind of target, the table orders
-# with the manual's guard for each tenant, and a table without a guard.
-sub start_tenants
-{
-	my $server = BenchServer->new('tenants', conf => "client_min_messages = warning\njit = off\nautovacuum = off");
-	my %install = (extension => 'CREATE EXTENSION zklock;', file => BenchServer::slurp('sql/zklock-target.sql'));
-	foreach my $form (qw(file extension))
-	{
-		$server->query("SET client_min_messages = error; CREATE SCHEMA $form; SET search_path = $form; $install{$form}"
-			  . 'CREATE TABLE orders (tenant int, item text); CREATE TABLE unguarded (LIKE orders);'
-			  . BenchServer::slurp('doc/examples/tenant_guard.sql') =~ s/\bpublic[.]/$form./gr);
-	}
-	return $server;
-}
-
-# Inserts the rows of ten tenants in one statement, and updates them in another. Returns the microseconds
-# of each for one row.
-sub write_tenants
-{
-	my ($server, $form, $table) = @_;
-	my %statement = (
-		INSERT => "INSERT INTO $form.$table SELECT i % 10, 'tea' FROM generate_series(1, " . TENANT_ROWS . ') i',
-		UPDATE => "UPDATE $form.$table SET item = 'coffee'");
-	my %us;
-	$server->query("VACUUM $form.$table; BEGIN; SELECT count($form.zk_fence_check('tenant/' || i, 1)) FROM generate_series(0, 9) i");
-	foreach my $verb (qw(INSERT UPDATE))
-	{
-		my $start = time;
-		$server->query($statement{$verb});
-		$us{$verb} = 1e6 * (time - $start) / TENANT_ROWS;
-	}
-	$server->query('ROLLBACK');
-	return \%us;
+	my ($holder, $statements, $for, $keeps_lock) = @_;
+	my $begin = $keeps_lock
+	  ? "\\if not :locked\n\\set locked true\nSELECT zk_lock_acquire('tenant/1');\n\\endif\nBEGIN"
+	  : "BEGIN;\nSELECT zk_xact_lock_acquire('tenant/1')";
+	return $holder->pgbench(script => "$begin;\n$statements;\nCOMMIT;\n",
+		define => { connected => 'false', locked => 'false' }, transactions => TRANSACTIONS_PER_SECOND * $for);
 }
 
 1;

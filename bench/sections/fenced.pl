@@ -5,53 +5,48 @@
 use strict;
 use warnings;
 
-use BenchFenced qw(fenced_forms start_fenced run_fenced start_tenants write_tenants);
+use BenchFenced qw(fenced_forms start_fenced run_fenced);
 use BenchMeasure;
 use BenchPage;
 use BenchRuns;
 
-sub measure_tenant_rows
-{
-	my $heading = 'Many rows under the guard for each tenant';
-	my $server = start_tenants();
-	foreach my $form (qw(extension file))
-	{
-		stage('fenced', "rows of tenants, $form");
-		my $r = take_turns($runs,
-			fenced => sub { return write_tenants($server, $form, 'orders') },
-			plain => sub { return write_tenants($server, $form, 'unguarded') });
-		foreach my $verb (qw(INSERT UPDATE))
-		{
-			tell_in_grid($heading, "`$verb`", $form eq 'file' ? 'a managed target' : 'the extension', number($r->{fenced}{$verb}) . ' µs',
-				[ ratios($r, qw(fenced plain), $verb) ]);
-		}
-	}
-	$server->stop;
-	explain($heading, 'The time for each row of a statement that writes ' . number(BenchFenced::TENANT_ROWS) . ' rows of ten tenants, compared with no guard. The table has no index.');
-	return;
-}
+my $remote = 'Through postgres_fdw to a server with a worker';
+my $seen = ', with a token that it has seen';
+
+# The forms that the users' page shows, and its words for them. The report has all forms.
+my %for_users = (
+	'A statement guard' => 'In the same database',
+	$remote => 'On another server, with a new token',
+	"$remote$seen" => "On another server$seen");
 
 sub section_fenced
 {
-	my $heading = 'A fenced transaction';
+	my $heading = 'The cost of a guard';
+	my @forms = fenced_forms();
+	push @forms, map { [ "$_->[0]$seen", @$_[ 1, 2 ], 'keep the lock' ] } grep { $_->[0] =~ /with a worker/ } @forms;
 	foreach my $coordinator (map { ensemble($_, 1) } @coordinators)
 	{
+		my $product = $coordinator->product;
 		my @servers = start_fenced($coordinator);
-		foreach my $form (fenced_forms())
+		foreach my $form (grep { $full || $for_users{ $_->[0] } } @forms)
 		{
-			my ($label, $fenced, $plain) = @$form;
-			stage('fenced', $label, $coordinator->product);
-			my $r = take_turns($runs, fenced => sub { return run_fenced($servers[0], $fenced, @_) }, plain => sub { return run_fenced($servers[0], $plain, @_) });
-			tell_in_grid($heading, $label, $coordinator->product, us($r->{fenced}{median}), [ ratios($r, qw(fenced plain median)) ]);
+			my ($label, $fenced, $plain, $keeps_lock) = @$form;
+			stage('fenced', $label, $product);
+			my $r = take_turns($runs,
+				fenced => sub { return run_fenced($servers[0], $fenced, $_[0], $keeps_lock) },
+				plain => sub { return run_fenced($servers[0], $plain, $_[0], $keeps_lock) });
+			my @ratios = ratios($r, qw(fenced plain median));
+			my ($with, $without) = map { us($r->{$_}{median}) } qw(fenced plain);
+			figure("a fenced transaction, $product: \l$label", "$with, without a guard $without", \@ratios);
+			tell_in_grid($heading, $for_users{$label}, $product, $with, \@ratios) if $for_users{$label};
 		}
 		$_->stop foreach @servers;
 	}
-	explain($heading, 'Each transaction acquires the lock, presents its new token, inserts one row and commits, as in [Fencing](fencing.md). '
-		  . 'It is compared with one that acquires the lock and has no guard. A run has '
-		  . number(BenchFenced::TRANSACTIONS_PER_SECOND * $seconds) . ' transactions. '
-		  . 'A server with a worker verifies the token of another server, which takes one round trip to the coordinator. '
-		  . 'An application with a second connection sends the same statements as dblink.');
-	measure_tenant_rows();
+	explain($heading, 'A transaction acquires the lock, inserts one row under a [statement guard](fencing.md) and '
+		  . 'commits, compared with no guard. It reaches the other server through postgres_fdw. That server has a '
+		  . 'worker, which verifies a new token in one round trip to the coordinator. In the last row, the session '
+		  . 'keeps the lock between transactions.');
+	note('Fenced transactions: an application with a second connection sends the same statements as dblink.');
 	return;
 }
 

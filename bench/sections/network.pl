@@ -94,10 +94,9 @@ sub section_network
 		$distant->stop;
 	}
 	explain($heading,
-		'All clients connect through a relay that delays the responses. An echo through it took ' . us($measured) . '. '
-		  . 'A handover is the time from the release to the grant, with one waiter that has been queued for 150 ms, or for 20 ms '
-		  . 'with a short hold. For 100 locks, zklock calls '
-		  . '`zk_locks_acquire`, Curator uses `InterProcessMultiLock`, and Go locks and unlocks 100 Mutexes in order.');
+		'All clients connect through a relay, whose echo took ' . us($measured) . '. A handover is the time from the '
+		  . 'release to the grant. Its waiter has been queued for 150 ms, or for 20 ms with a short hold. For 100 '
+		  . 'locks, zklock calls `zk_locks_acquire`, Curator uses `InterProcessMultiLock`, and Go locks 100 Mutexes.');
 	return;
 }
 

@@ -12,7 +12,6 @@ use BenchRuns;
 use BenchServer;
 
 my ($callers, $free, $scarce) = (60, 500, 3);
-my $heading = "A semaphore with $callers callers";
 
 # Return the code that measures a loop of this function and the release.
 sub permit_loop
@@ -43,8 +42,8 @@ sub measure_semaphore
 
 	my $row = sub {
 		my ($what, $own, $other, $label) = @_;
-		tell_users($heading, "$what, on $product", per_second($r->{$own}{rate}), "$label: " . per_second($r->{$other}{rate}),
-			[ ratios($r, $own, $other, 'rate') ]);
+		figure("a semaphore with $callers callers and $what, $product: compared with $label",
+			join(", $label ", map { per_second($r->{$_}{rate}) } $own, $other), [ ratios($r, $own, $other, 'rate') ]);
 		return;
 	};
 	$row->("$free permits", 'free', 'tries', 'tries');
@@ -62,9 +61,9 @@ sub section_semaphore
 		measure_semaphore($distant);
 		$distant->stop;
 	}
-	explain($heading,
-		'Each caller acquires and releases a permit in a loop, with a round trip of 2 ms to the coordinator. zklock calls '
-		  . '`zk_semaphore_acquire`, the tries call `zk_semaphore_try_acquire`, and Curator uses `InterProcessSemaphoreV2`.');
+	note('Semaphore: each caller acquires and releases a permit in a loop, with a round trip of 2 ms to the '
+		  . 'coordinator. zklock calls `zk_semaphore_acquire`, the tries call `zk_semaphore_try_acquire`, and Curator '
+		  . 'uses `InterProcessSemaphoreV2`.');
 	return;
 }
 

@@ -17,8 +17,6 @@ sub section_tls
 	my $zk = ensemble('zookeepers', 1);
 	my $secure = BenchServer->new('tls', coordinator => $zk, conf => $zk->settings);
 	my $plain = BenchServer->new('plain', coordinator => $zk, conf => sprintf "zklock.hosts = '127.0.0.1:%d'", $zk->port(1, 'client'));
-	my $heading = 'On ZooKeeper with TLS';
-	my $throughput;
 
 	foreach my $row (
 		[ 'Latency: acquire and release a free lock', 1, 'median', 'Curator with TLS', sub { return curator($zk, 'own', 1, @_) } ],
@@ -29,20 +27,10 @@ sub section_tls
 		my $r = take_turns($runs, zklock => sub { return zklock($secure, 'own', $clients, @_) }, peer => $measure_peer);
 		my @ratios = ratios($r, 'zklock', 'peer', $field);
 		my ($ours, $theirs) = map { figure_of($field, $r->{$_}) } qw(zklock peer);
-		# The page has the throughput without TLS already, from another measurement, so it gets only the ratio.
-		if ($field eq 'rate')
-		{
-			$throughput = is_conclusive(\@ratios) ? 'The throughput of 64 connections with TLS was ' . with_interval(\@ratios, '×') . ' that without it.'
-			  : sprintf 'TLS made no measurable difference to the throughput of 64 connections (%s to %s).', map { number($_) } interval(@ratios);
-		}
-		else
-		{
-			tell_users($heading, $what, $ours, "$peer: $theirs", \@ratios);
-		}
 		figure("$what, with TLS: compared with $peer", "$ours, $peer $theirs", \@ratios);
 		cost("$what, ZooKeeper with TLS", $r->{zklock});
 	}
-	explain($heading, "$throughput One node serves the ports with and without TLS. The TLS clients present a certificate.");
+	note('TLS: one node serves the ports with and without TLS. The TLS clients present a certificate.');
 	$_->stop foreach $secure, $plain;
 	stop_ensembles($zk);
 	return;
