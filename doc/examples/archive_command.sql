@@ -11,7 +11,7 @@
 --   CALL zk_batch_move('"Sales"."Order"', format('"PlacedAt" < %L::timestamptz', ...
 --
 -- archive.dry_run() makes a dry run of each batch. It executes any other statement and rolls it back,
--- which does not undo a write through dblink.
+-- which does not undo a write through dblink. Name the procedures without a schema, or the dry run fails.
 
 \set ON_ERROR_STOP on
 
