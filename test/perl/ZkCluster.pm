@@ -405,6 +405,14 @@ sub _wait_for
 	return;
 }
 
+=item ->server_log($n)
+
+The whole log of a node.
+
+=cut
+
+sub server_log { my ($self, $node) = @_; return read_file($self->_log_file($node)) // ''; }
+
 =item ->log_tail($n)
 
 The last lines of a node's log.

@@ -126,6 +126,7 @@ sub run
 	push @{ $result->{faults} }, "failed: $result->{failed} requests at a healthy coordinator" if $scenario->{healthy} && $result->{failed};
 	push @{ $result->{faults} }, 'trouble: server ' . $_->name . ' reports that heartbeats keep failing'
 	  foreach grep { log_since($_, $log_start{ $_->name }) =~ /heartbeats to \w+ keep failing/ } @servers;
+	$result->{short_leases} = grep { lease_ran_short($_, $log_start{ $_->name }) } @servers;
 	repair();
 	return $result;
 }

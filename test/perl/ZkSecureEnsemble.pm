@@ -95,8 +95,6 @@ sub has_session
 	return $dump =~ /0x$id\b/ ? 1 : 0;
 }
 
-sub server_log { my ($self, $node) = @_; return read_file($self->_log_file($node)) // ''; }
-
 # The options that any JVM needs, a client's too.
 sub java_options
 {

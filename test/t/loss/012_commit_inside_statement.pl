@@ -147,8 +147,19 @@ END
 	$holder->quit;
 }
 
+# Do the logs prove that the coordinator has expired the session, after that position in the server's log?
+# ZooKeeper also answers "expired" to a wrong password, so its own log must show the timeout.
+sub has_expired
+{
+	my ($offset) = @_;
+	my ($session, $why) = log_since($node_a, $offset) =~ /session (0x\w+) ended, .*\n.*DETAIL:  (.*)/ or return 0;
+	return 0 if $why ne "$coordinator expired the session.";
+	return on_etcd() || $zk->server_log(1) =~ /Expiring session $session, timeout of/;
+}
+
 # A lapse inside of such a statement does not go unnoticed when it is over before anybody looks.
-# If the coordinator restarts so slowly that the session expires, the fault is repeated.
+# If the worker reconnects so slowly that the session expires, the fault is repeated. Any other end of
+# the session is a failure.
 foreach my $left (reverse 0 .. SURVIVAL_ATTEMPTS - 1)
 {
 	my $shut = ZkTest::Session->new($node_a);
@@ -159,19 +170,25 @@ foreach my $left (reverse 0 .. SURVIVAL_ATTEMPTS - 1)
 	  // die 'does not wait';
 	kill 'STOP', $holder->backend;
 	my ($lapses, $session) = split /\|/, sql($node_a, 'SELECT lapses, session_id FROM zk_session');
+	my $offset = -s $node_a->logfile;
 	$zk->kill_all;
 	poll_until(sub { sql($node_a, q{SELECT lease_left = '0' FROM zk_session}) eq 't' }) // die 'no lapse';
 	$zk->start_all;
 	wait_for_lease($node_a);
-	my $repeats = $left && sql($node_a, 'SELECT session_id FROM zk_session') ne $session;
-	is(sql($node_a, 'SELECT lapses FROM zk_session') - $lapses, 1, 'the lease lapsed and came back') unless $repeats;
+	my $repeats = $left && has_expired($offset);
+	unless ($repeats)
+	{
+		is(sql($node_a, 'SELECT session_id FROM zk_session'), $session, 'the session outlasts the restart')
+		  or diag log_since($node_a, $offset);
+		is(sql($node_a, 'SELECT lapses FROM zk_session') - $lapses, 1, 'the lease lapsed and came back');
+	}
 	$shut->quit;
 	kill 'CONT', $holder->backend;
 	like($holder->wait // '', qr/ERROR:  ZK001: /, 'stopped meanwhile: the statement fails all the same');
 	is(sql($node_a, q{SELECT count(*) FROM pg_largeobject_metadata}), 0, 'and made nothing');
 	$holder->quit;
 	last unless $repeats;
-	diag 'the session has expired, so the fault is repeated';
+	diag "$coordinator has expired the session, so the fault is repeated";
 }
 
 $_->stop foreach $node_a, $node_b;

@@ -2,7 +2,8 @@
 # ZkRoutine has the scenarios, and this file runs the short ones.
 #
 # A busy machine can exceed the limit of a try, or the rest of a lease. So a scenario is repeated until one
-# attempt has no fault. Two holders, or a repeated tick in a target, fail at once.
+# attempt has no fault. Two holders, or a repeated tick in a target, fail at once. So does a lost lock,
+# unless a server's log shows that its lease ran short.
 #
 # ROUTINE_ONLY is a pattern for the names of the scenarios. test/long/routine also sets ROUTINE_TIMEOUTS and
 # ROUTINE_RESULTS. All scenarios then run once with each of those timeouts, and their results go to that file.
@@ -32,6 +33,8 @@ foreach my $timeout ($results ? split(' ', $ENV{ROUTINE_TIMEOUTS}) : (10, 60))
 				note "begins: $scenario->{name}";
 				$result = ZkRoutine::run($scenario);
 				note encode_json($result);
+				my $has_lost_lock = grep { /ZK001/ } @{ $result->{faults} };
+				return 1 if $has_lost_lock && !$result->{short_leases};
 				return $results || $result->{unsafe} || !@{ $result->{faults} };
 			});
 		is(join("\n", @{ $result->{faults} }), '', "T = $timeout s: $scenario->{name}");
