@@ -161,6 +161,9 @@ like($waiter->wait, qr/^\d+$/, 'the waiter gets the lock when the holder goes');
 		poll_until(sub {
 			my $output = $zk->zkcli_sh('ls', lock_directory($lock));
 			($list) = $output =~ /^\[(.*)\]$/m;
+
+			# The directory is a container, which ZooKeeper removes some time after it has become empty.
+			$list //= '' unless $zk->stat(lock_directory($lock));
 			note "the shell has printed no list: $output" unless defined $list;
 			return defined $list;
 		});
