@@ -1,0 +1,67 @@
+# What a batch carries from step to step: pages of keys, the condition, counts of deletions, and its progress.
+# The check for unsafe moves carries nothing from one transaction to the next.
+#
+# Either coordinator will do.
+
+use strict;
+use warnings;
+
+use Test::More;
+use ZkBatchRig qw(start_rig stop_rig session_in caller_session run call_of batch tables ids both await_hold trigger);
+use ZkSchedules qw(schedule_hourly run_due);
+use ZkTest;
+
+start_rig();
+my $plain = 'CREATE TABLE item (id int PRIMARY KEY, v text)';
+sub rows_up_to { my ($count) = @_; return "INSERT INTO item SELECT n, 'old' FROM generate_series(1, $count) n"; }
+
+# With chunks of 3,000 rows, a page has 9,000 keys.
+tables(live => "$plain; " . rows_up_to(9001));
+like(batch('purge', more => 'chunk_rows => 3000'), qr/purged 9001 rows/, 'a batch takes the keys after its first page');
+is(ids('live'), '', 'and leaves no row');
+
+# The purge waits for the fence after it has listed the keys.
+tables(live => "$plain; " . rows_up_to(3));
+my $application = session_in('live');
+run($application, q{BEGIN; SELECT "Zk".zk_fence_check(resource, token) FROM "Zk".zk_fence});
+my $caller = batch('purge', where => q{v = 'old'}, send => 1);
+await_hold('live');
+run($application, q{UPDATE app.item SET v = 'young' WHERE id = 2; COMMIT});
+like($caller->wait, qr/purged 2 rows/, 'a purge evaluates its condition again');
+is(ids('live'), 2, 'and keeps the row that has ceased to meet it');
+$application->quit;
+
+# Each partition loses no more rows than the chunk has, but both together do.
+tables(archive => $plain, live => <<"END");
+$plain PARTITION BY LIST (id);
+CREATE TABLE one PARTITION OF item FOR VALUES IN (1);
+CREATE TABLE others PARTITION OF item DEFAULT;
+@{[ rows_up_to(2) ]};
+@{[ trigger('AFTER DELETE', 'DELETE FROM item WHERE id = OLD.id + 1; RETURN NULL') ]}
+END
+my $answer = batch('move', where => 'id = 1');
+is(both(), '1 2 / ', 'a trigger deletes no row of another partition');
+like($answer, qr/ERROR:  55000: .* has a trigger that deletes other rows/, 'and the move says why it fails');
+
+tables(live => "$plain; " . rows_up_to(8), archive => "$plain; ALTER TABLE item ADD CHECK (id <> 3)");
+run('here', schedule_hourly('night'));
+my $job = caller_session();
+like($job->query(run_due('night', call_of('move'))), qr/left 1 row/, 'a job leaves a bad row');
+is(run('here', q{SELECT rows_done FROM zk_job_runs('night')}), 7, 'its count of rows has no probes');
+
+# A connection copies the rows to one table, and later moves them to another.
+tables(live => $plain, here => <<'END');
+CREATE FOREIGN TABLE far (id int, v text) SERVER live OPTIONS (schema_name 'app', table_name 'item');
+CREATE TABLE backup (LIKE far);
+CREATE TABLE archive (LIKE far)
+END
+my $begin = q{BEGIN; SELECT zk_xact_lock_acquire('own')};
+unlike(run($job, "$begin; INSERT INTO backup TABLE far; COMMIT"), qr/WARNING/, 'a copy gets no warning');
+like(
+	$job->query("$begin; INSERT INTO archive TABLE far; DELETE FROM far; COMMIT"),
+	qr/WARNING:  01000: moving rows from app\.far to app\.archive/,
+	'the warning about a move ignores the copy of an earlier transaction');
+$job->quit;
+
+stop_rig();
+done_testing();
