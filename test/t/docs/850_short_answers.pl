@@ -12,7 +12,8 @@ use Test::More;
 use ZkManual qw(named_blocks);
 use ZkTest;
 
-my %linked = map { ($_ => 1) } map { slurp_file($_) =~ m{\]\(examples/([^)]+)\)}g } glob 'doc/*.md';
+my %linked = map { ($_ => 1) } map { slurp_file($_) =~ m{\]\((?:\.\./)?examples/([^)]+)\)}g }
+  glob 'doc/*.md doc/internals/*.md';
 my @files = map { basename($_) } grep { -f } glob 'doc/examples/*';
 is_deeply([ sort keys %linked ], [ sort @files ], 'a page links to each example');
 
