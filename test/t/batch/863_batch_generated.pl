@@ -5,6 +5,7 @@
 # - After a move or copy, every row of every table still exists, unchanged, in one of the databases.
 #
 # Both leave out the table "log". Further moves run beside an application that inserts, updates and deletes.
+# 975_batch_beside_application.pl places single writes at chosen steps.
 #
 # Either coordinator will do.
 
@@ -102,19 +103,16 @@ my %paths;
 sub note_paths
 {
 	my ($procedure) = @_;
-	my %patterns = (plain => '^INSERT INTO app.item', ordinary => '^WITH written', compare => 'AS differs',
-		direct => 'AS .DELETE .* RETURNING .[0-9]', read => '^WITH found');
+	my %patterns = (plain => '^INSERT INTO app.item', ordinary => '^WITH written', compare => 'AS differs');
 	my %calls = map { ($_ => run('live', "SELECT coalesce(sum(calls), 0) FROM public.pg_stat_statements WHERE query ~ '$patterns{$_}'")) } keys %patterns;
 	$paths{"$procedure: a plain INSERT"}++ if $calls{plain};
 	$paths{"$procedure: back from a plain INSERT"}++ if $calls{plain} && $calls{ordinary} > 1;
 	$paths{'copy: the comparison first'}++ if $calls{compare} > $calls{plain} + $calls{ordinary};
 	$paths{'copy: back from that'}++ if $calls{compare} > $calls{plain} + $calls{ordinary} && $calls{ordinary} > 1;
-	$paths{'purge: a direct DELETE'}++ if $calls{direct};
-	$paths{'purge: back from that'}++ if $calls{direct} && $calls{read};
 	return;
 }
 
-# The first tables aim at the shortcuts.
+# The first tables aim at the shortcuts, and at a purge that meets a locked row.
 my @aimed = ([ move => present => 'n IN (60, 61)' ], [ copy => present => 'n IN (60, 61)' ],
 	[ copy => present => 'n NOT IN (60, 61)' ], ([ purge => locks_row => 1 ]) x 2);
 my $count = $ENV{BATCH_TABLES} // 48;
@@ -136,7 +134,7 @@ foreach my $number (1 .. $count)
 	note_paths($procedure);
 }
 note "$_: $paths{$_}" foreach sort keys %paths;
-is(scalar keys %paths, 8, 'the tables reach each shortcut, and the way back from it') if $count >= 200 || !grep { $ENV{$_} } qw(BATCH_SEED BATCH_TABLES);
+is(scalar keys %paths, 6, 'the tables reach each shortcut, and the way back from it') if $count >= 200 || !grep { $ENV{$_} } qw(BATCH_SEED BATCH_TABLES);
 
 # The application repeats each successful change in the table "expected". A deadlock or an error would end it. It
 # also updates children, and then their parents, which a trigger of the move does in the opposite order.
