@@ -10,7 +10,7 @@ use warnings;
 use Exporter 'import';
 use List::Util qw(shuffle);
 
-our @EXPORT_OK = qw(generate_case);
+our @EXPORT_OK = qw(generate_case generate_key own_types pick);
 
 # Each type has an expression for row n. Those for keys give distinct values.
 my %key_types = (
@@ -51,6 +51,18 @@ my $own_types = q{CREATE TYPE state AS ENUM ('it''s', 'b'); CREATE TYPE pair AS 
 my @names = ('id', 'n', 't', 'value', '"Order"', '"a b"', '"from"', 'c0', 'size', 'excluded', 'item', 'number', 'written', '"é"');
 
 sub pick { my (@items) = @_; return $items[ rand @items ]; }
+
+# Returns the statements that create the types which are not built in.
+sub own_types { return $own_types; }
+
+# Returns that many columns for a key. Each has a name, a type, and the expression of its value for row n.
+sub generate_key
+{
+	my ($count) = @_;
+	my @free = shuffle @names;
+	my @types = map { pick(sort keys %key_types) } 1 .. $count;
+	return map { { name => shift @free, type => $_, value => $key_types{$_} } } @types;
+}
 
 # Other types that can refer to a key. A text keeps the padding of a char(n) only through format().
 my %referring_types = (
