@@ -26,4 +26,10 @@ extern ZklRows *zkl_table_add_version(const ZklSide *side);
 /* Is the result of that query the version for which the side was described? */
 extern bool zkl_table_has_version(const ZklSide *side, const ZklRows *version);
 
+/*
+ * Has a referring table got the first trigger that the side's statement fires? The version does not show that.
+ * The transaction must have locked the side's table, and have the neutral settings.
+ */
+extern bool zkl_table_has_new_triggers(const ZklSide *side);
+
 #endif							/* ZKL_BATCH_TABLE_H */
