@@ -103,7 +103,7 @@ sub finishes
 	return is(run('here', q{SELECT state FROM zk_jobs}), 'idle', "$cause: it is idle");
 }
 
-is(scalar @rows, 6, 'each row of the page has a case here');
+is(scalar @rows, 7, 'each row of the page has a case here');
 
 prepare();
 shows('too late');
@@ -143,6 +143,16 @@ foreach my $locked ('orders WHERE id <= 3', 'order_line')
 	$application->quit;
 	finishes("locked $locked", '0 0');
 }
+
+# The move of the lines skips a locked one, and its order would then cascade to it.
+prepare();
+my $reader = session_in($source);
+run($reader, 'BEGIN; SELECT FROM order_line WHERE order_id = 7 FOR KEY SHARE');
+at_night();
+shows('A child has stayed');
+like(run($source, remedy('locked rows')), qr/order_id = 7 FOR KEY SHARE/, "the page's query finds that transaction too");
+$reader->quit;
+finishes('A child has stayed');
 
 # Leaves the first chunk of lines in both tables, as a move does that is interrupted between its commits.
 sub interrupt
