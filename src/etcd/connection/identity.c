@@ -25,8 +25,13 @@
  *
  * That number is not enough. A member that is one revision ahead draws level when a session's
  * write takes effect only on the others. So each address also lists the member keys and the
- * records of jobs, as they were at that revision. The checksum covers the revision and the list.
- * divergence.c acts on the checksums. An address has none if the write or the read fails.
+ * records of jobs, as they were at that revision.
+ *
+ * A member with other users can reject the writes of its peers. It then creates a check key of its
+ * own, possibly with the same revision. So the key's value is the address that has created it.
+ *
+ * The checksum covers the key's revision and value, and the list. divergence.c acts on the
+ * checksums. An address has none if the write or the read fails.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -44,6 +49,9 @@
 
 /* The checksum covers at most so many keys of each range. */
 #define RANGE_KEYS		500
+
+/* The FNV-1a hash of no data. */
+#define EMPTY_CHECKSUM	UINT64_C(14695981039346656037)
 
 /* Room for <root>/.zklock/checks/<lease>. */
 #define CHECK_KEY_SIZE	(ZKL_ROOT_MAX + 40)
@@ -138,11 +146,14 @@ static void
 send_write(Connection *conn, Identity *identity)
 {
 	EtcdTxn    *txn = etcd_txn_new(&conn->arena);
+	EtcdPut    *put;
 	char		key[CHECK_KEY_SIZE];
 
 	snprintf(key, sizeof(key), "%s/.zklock/checks/%016" PRIx64, conn->target->root, (uint64_t) identity->lease);
 	etcd_compare(&conn->arena, txn, ETCD_CREATED, key, 0);
-	etcd_put(&conn->arena, txn, ETCD_THEN, key)->lease = identity->lease;
+	put = etcd_put(&conn->arena, txn, ETCD_THEN, key);
+	put->lease = identity->lease;
+	put->value = etcd_bytes(&conn->arena, identity->address);
 	(void) etcd_get(&conn->arena, txn, ETCD_ELSE, key);
 	send_request(conn, identity, IDENTITY_WRITE, TXN_METHOD, &txn->base);
 }
@@ -266,23 +277,6 @@ on_read(Connection *conn, Identity *identity, const ZklEtcdHeard *heard)
 		etcd_identity_close(identity);
 }
 
-static void
-on_write(Connection *conn, Identity *identity, const ZklEtcdHeard *heard)
-{
-	const EtcdTxnResponse *txn = etcd_txn_unpack(&conn->arena, heard->bytes, heard->len);
-	const EtcdKv *kv = txn != NULL ? etcd_only_kv(etcd_part_range(txn, 0)) : NULL;
-
-	identity->created = txn != NULL && txn->succeeded;
-	if (identity->created)
-		identity->revision = txn->header->revision;
-	else if (kv != NULL)
-		identity->revision = kv->create_revision;
-	if (identity->revision > 0)
-		send_keys(conn, identity);
-	else
-		etcd_identity_close(identity);
-}
-
 /* Continue a 64-bit FNV-1a hash. */
 static uint64_t
 add_to_checksum(uint64_t sum, const void *data, size_t len)
@@ -293,10 +287,33 @@ add_to_checksum(uint64_t sum, const void *data, size_t len)
 }
 
 static void
+on_write(Connection *conn, Identity *identity, const ZklEtcdHeard *heard)
+{
+	const EtcdTxnResponse *txn = etcd_txn_unpack(&conn->arena, heard->bytes, heard->len);
+	const EtcdKv *kv = txn != NULL ? etcd_only_kv(etcd_part_range(txn, 0)) : NULL;
+
+	identity->created = txn != NULL && txn->succeeded;
+	if (identity->created)
+	{
+		identity->revision = txn->header->revision;
+		identity->creator = add_to_checksum(EMPTY_CHECKSUM, identity->address, strlen(identity->address));
+	}
+	else if (kv != NULL)
+	{
+		identity->revision = kv->create_revision;
+		identity->creator = add_to_checksum(EMPTY_CHECKSUM, kv->value.data, kv->value.len);
+	}
+	if (identity->revision > 0)
+		send_keys(conn, identity);
+	else
+		etcd_identity_close(identity);
+}
+
+static void
 on_keys(Connection *conn, Identity *identity, const ZklEtcdHeard *heard)
 {
 	const EtcdTxnResponse *txn = etcd_txn_unpack(&conn->arena, heard->bytes, heard->len);
-	uint64_t	sum = add_to_checksum(UINT64_C(14695981039346656037), &identity->revision, sizeof(identity->revision));
+	uint64_t	sum = add_to_checksum(identity->creator, &identity->revision, sizeof(identity->revision));
 
 	for (size_t i = 0; txn != NULL && i < txn->n_responses; i++)
 	{

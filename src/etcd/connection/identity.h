@@ -44,7 +44,8 @@ typedef struct Identity
 	uint64_t	tag;
 	int64_t		revision;		/* of the check key */
 	bool		created;		/* its request has created that key */
-	uint64_t	checksum;		/* of that revision and the keys at it */
+	uint64_t	creator;		/* a hash of that key's value */
+	uint64_t	checksum;		/* of that key, and the keys at its revision */
 } Identity;
 
 extern bool etcd_survey_ask(Connection *conn, ZklEtcdChannel *channel);

@@ -83,8 +83,18 @@ my $names_third = qr/diverged from the majority are not used: \Q@{[ proxied(3) ]
 
 	# The third member then rejects the others' check key before it is asked, and creates its own.
 	$etcd->proxy(3, 'delay', 40);
-	my $node = zk_server('users', $etcd, conf => "zklock.session_timeout = 20s\nzklock.credentials_file = '$dir/credentials'");
+	my $login = "zklock.session_timeout = 20s\nzklock.credentials_file = '$dir/credentials'";
+	my $node = zk_server('users', $etcd, conf => $login);
 	ok(reports($node, $names_third), 'users: a member with another user is found');
+	$node->stop('immediate');
+
+	# All members accept the writes of a session on the third, so only the check keys differ.
+	$etcd->restore([ map { "$dir/user-$_" } qw(before before after) ]);
+	shut_out($etcd, 1, 2);
+	$node = zk_server('users_third', $etcd, conf => $login);
+	$etcd->proxy(3, 'delay', 200);
+	$etcd->proxy($_, 'accept') foreach 1, 2;
+	ok(reports($node, $names_third), 'users: it is also found by a server that uses it');
 	$node->stop('immediate');
 }
 
