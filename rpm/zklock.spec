@@ -123,7 +123,7 @@ fi
 %endif
 
 %changelog
-* Wed Dec 30 2026 zklock developers <maintainers@zklock.invalid> - 1.9.0-1
+* Thu Dec 31 2026 zklock developers <maintainers@zklock.invalid> - 1.9.0-1
 - New release. See CHANGELOG.md, and doc/upgrading.md for the upgrade steps.
 
 * Wed Dec 30 2026 zklock developers <maintainers@zklock.invalid> - 1.8.0-1
