@@ -124,7 +124,10 @@ SKIP:
 	my $bystander = ZkTest::Session->new($node);
 	sql($node, 'CREATE EXTENSION pg_cron');
 	sql($node, q{SELECT cron.schedule('cron', '* * * * *', $$SELECT zk_lock_acquire('cron'); SELECT pg_sleep(3600)$$)});
-	poll_until(sub { sql($node, q{SELECT count(*) FROM zk_locks WHERE name = 'cron' AND state = 'held'}) }) // die 'pg_cron does not start';
+	my $is_held = sub { return sql($node, q{SELECT count(*) FROM zk_locks WHERE name = 'cron' AND state = 'held'}) };
+
+	# The job starts at the next full minute.
+	poll_until($is_held, 60 + $PostgreSQL::Test::Utils::timeout_default) // die 'pg_cron does not start';
 	is(sql($node, q{SELECT zk_lock_break('cron')}), 'released', 'pg_cron: the lock of a background worker is broken');
 	ok(defined poll_until(sub { sql($node, q{SELECT count(*) FROM cron.job_run_details WHERE status = 'failed' AND return_message ~ 'is lost'}) }),
 		'pg_cron: the run fails with the cause');
