@@ -16,6 +16,7 @@ use File::Copy qw(copy);
 
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
+use ZkVersions qw(compare_versions);
 
 # The released commits, oldest first, with their versions.
 my @lines = map { [split] } split /\n/, slurp_file('test/released/commits');
@@ -23,6 +24,13 @@ our @RELEASES = map { $_->[0] } @lines;
 my %version = map { ($_->[0] => $_->[1]) } @lines;
 
 sub version_of { my ($release) = @_; return $version{$release}; }
+
+# True if a released commit has this version or a later one.
+sub is_at_least
+{
+	my ($release, $version) = @_;
+	return compare_versions(version_of($release), $version) >= 0;
+}
 
 # The release's own install script. After 1.0, only test/long/releases provides it; the result is otherwise undef.
 sub script_of
@@ -102,7 +110,7 @@ sub create_extension
 	unlink $installed;
 	copy('sql/zklock--1.0.sql', $self->{extensions}) or croak "cannot restore the script of 1.0: $!";
 	# The control files up to 1.2 named the library like this.
-	$node->safe_psql($database, q{UPDATE pg_proc SET probin = '$libdir/zklock' WHERE probin = 'zklock'}) if $version le '1.2';
+	$node->safe_psql($database, q{UPDATE pg_proc SET probin = '$libdir/zklock' WHERE probin = 'zklock'}) if !is_at_least($release, '1.3');
 	return;
 }
 

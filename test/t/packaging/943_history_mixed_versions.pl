@@ -51,7 +51,7 @@ END
 	is(answer($old, q{SELECT name FROM zk_cluster_locks() WHERE name <> 'free' AND name NOT LIKE 'shared/%'}), 'held', "$version: zk_cluster_locks");
 	is(answer($old, q{SELECT count(*) FROM zk_cluster_jobs() WHERE name NOT LIKE 'shared/%'}), $jobs, "$version: zk_cluster_jobs");
 	is(answer($old, q{SELECT state, count(*) FROM zk_jobs GROUP BY 1}), "idle|$jobs", "$version: zk_jobs");
-	is(answer($old, 'SELECT server FROM zk_cluster_servers() ORDER BY 1'), "new\nold", "$version: zk_cluster_servers") if $version ge '1.7';
+	is(answer($old, 'SELECT server FROM zk_cluster_servers() ORDER BY 1'), "new\nold", "$version: zk_cluster_servers") if ZkRelease::is_at_least($release, '1.7');
 
 	# The current server stores a count and dies. The old one takes over, and carries that key along.
 	my $name = "shared/$version";
