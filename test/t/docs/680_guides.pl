@@ -9,13 +9,20 @@ use warnings;
 
 use PostgreSQL::Test::Utils;
 use Test::More;
-use ZkManual qw(blocks_of named_blocks check_output reader_session);
+use ZkManual qw(blocks_of named_blocks output_pattern check_output reader_session);
 use ZkTest;
 
 my $pg_config = $ENV{PGCONFIG} || 'pg_config';
 chomp(my $share = `$pg_config --sharedir`);
 plan skip_all => 'no pg_cron (package postgresql-NN-cron)' unless -e "$share/extension/pg_cron.control";
 plan skip_all => 'an instrumented server has its own preloaded library' unless ZkTest::Clock->possible;
+
+# The comparison of outputs
+my $pattern = output_pattern('token 41 is below 42; 41 of 107');
+like('token 7 is below 1234; 7 of 107', $pattern, 'an output may have other tokens');
+unlike('token 7 is below 9; 8 of 107', $pattern, 'but one token has one value');
+unlike('token 7 is below 9; 7 of 100', $pattern, 'and other numbers must be equal');
+unlike("token 7 is below 9; 7 of 107\nERROR: more", $pattern, 'nothing may follow');
 
 # The servers' clocks start at 11:00 UTC of yesterday, when no tick of the examples is near.
 my $clock = ZkTest::Clock->new;
