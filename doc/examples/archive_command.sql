@@ -11,7 +11,7 @@
 --   CALL zk_batch_move('"Sales"."Order"', format('"PlacedAt" < %L::timestamptz', ...
 --
 -- archive.dry_run() makes a dry run of each batch. It executes any other statement and rolls it back,
--- which does not undo a write through dblink. Name the procedures without a schema, or the dry run fails.
+-- which does not undo a write through dblink.
 
 \set ON_ERROR_STOP on
 
@@ -21,22 +21,13 @@ CREATE OR REPLACE FUNCTION archive.command() RETURNS text RETURN $command$
     -- Keep this line. It sets the deadline.
     SELECT zk_batch_stop_at($1 + archive.duration());
 
-    -- A table without children needs one step.
+    -- No table refers to event, so its rows move alone.
     CALL zk_batch_move('event', format('at < %L::timestamptz', $1 - interval '30 days'),
                        source => 'archive_source', destination => 'archive_destination');
 
-    -- Copy the parents, so that the destination's foreign key accepts their children.
-    CALL zk_batch_copy('orders', format('placed_at < %L::timestamptz', $1 - interval '30 days'),
-                       source => 'archive_source', destination => 'archive_destination',
-                       overwrite => true);
-
-    -- Move the children, with one step for each table that refers to the parents.
-    CALL zk_batch_move('order_line',
-                       format('order_id IN (SELECT id FROM orders WHERE placed_at < %L::timestamptz)',
-                              $1 - interval '30 days'),
-                       source => 'archive_source', destination => 'archive_destination');
-
-    -- Move the parents.
-    CALL zk_batch_move('orders', format('placed_at < %L::timestamptz', $1 - interval '30 days'),
-                       source => 'archive_source', destination => 'archive_destination');
+    -- Each order moves together with its children. List all tables that refer to orders, and after them
+    -- the tables that refer to those, as in ARRAY['order_line', 'payment', 'line_discount'].
+    CALL zk_batch_move_with_children('orders', format('placed_at < %L::timestamptz', $1 - interval '30 days'),
+                                     source => 'archive_source', destination => 'archive_destination',
+                                     children => ARRAY['order_line']);
 $command$;

@@ -45,4 +45,15 @@ GRANT USAGE ON SCHEMA :table_schema TO archiver;
 -- The job updates no row, but it needs UPDATE to lock rows.
 GRANT SELECT, UPDATE, DELETE ON :table TO archiver;
 
+-- A dry run fires no trigger, so it cannot find a privilege that only a trigger needs. Name the table's
+-- triggers for DELETE (8) and UPDATE (16) that run as the job's role.
+SELECT coalesce(string_agg(DISTINCT quote_ident(tgname), ', '), '') AS triggers, count(*) > 0 AS has_triggers
+FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid
+WHERE (tgrelid = :'table'::regclass OR tgrelid IN (SELECT relid FROM pg_partition_tree(:'table')))
+	AND tgtype & (8 | 16) <> 0 AND tgenabled IN ('O', 'A') AND NOT tgisinternal AND NOT prosecdef \gset
+
 COMMIT;
+
+\if :has_triggers
+\echo These triggers of :table run as archiver, so grant it the privileges for what they do: :triggers
+\endif

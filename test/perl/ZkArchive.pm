@@ -16,7 +16,8 @@ use PostgreSQL::Test::Utils qw(append_to_file slurp_file);
 use Test::More ();
 use ZkTest;
 
-our @EXPORT_OK = qw(require_pg_cron job_server data_server run_file must_run create_tables archive_call call_archive);
+our @EXPORT_OK = qw(require_pg_cron job_server data_server run_file must_run create_tables server_variables
+  set_command archive_call call_archive night);
 
 sub require_pg_cron
 {
@@ -79,9 +80,28 @@ sub create_tables
 	{
 		my %variables = (table => $table, password => $password);
 		must_run($source, 'shop', 'archive_source.sql', %variables);
-		$variables{overwrite} = 'on' if $table eq 'orders';
 		must_run($destination, 'history', 'archive_destination.sql', %variables);
 	}
+	return;
+}
+
+# Returns the variables of archive_server.sql for a source and a destination on one server.
+sub server_variables
+{
+	my ($data) = @_;
+
+	# The scheduled tick must not fall into the test.
+	my $schedule = sprintf '0 %d * * *', ((gmtime)[2] + 12) % 24;
+	return (
+		password => 'change me', schedule => $schedule,
+		source_host => $data->host, source_port => $data->port, source_database => 'shop',
+		destination_host => $data->host, destination_port => $data->port, destination_database => 'history');
+}
+
+sub set_command
+{
+	my ($node, $command) = @_;
+	sql($node, "CREATE OR REPLACE FUNCTION archive.command() RETURNS text RETURN \$command\$$command\$command\$");
 	return;
 }
 
@@ -100,6 +120,14 @@ sub call_archive
 	my $printed = $session->query($statement // archive_call($node));
 	$session->quit;
 	return $printed;
+}
+
+# Adds a tick, and returns what its first call prints.
+sub night
+{
+	my ($node) = @_;
+	sql($node, q{SELECT zk_job_add_tick('archive')});
+	return call_archive($node);
 }
 
 1;

@@ -58,7 +58,10 @@ sub call_until_held
 }
 
 create_tables($live, $archive, 'secret');
-sql($live, q{INSERT INTO order_line SELECT id, n, 'more' FROM orders, generate_series(4, 25) n}, 'shop');
+sql($live, <<'END', 'shop');
+INSERT INTO orders SELECT n, now() - interval '40 days' FROM generate_series(101, 150) n;
+INSERT INTO order_line SELECT id, n, 'more' FROM orders, generate_series(4, 25) n
+END
 
 # The second chunk of each table waits for an advisory lock.
 sql($archive, <<'END', 'history');
@@ -68,7 +71,7 @@ BEGIN
 	RETURN NULL;
 END $$;
 CREATE TRIGGER hold AFTER INSERT ON event FOR EACH ROW WHEN (NEW.id = 1500) EXECUTE FUNCTION hold();
-CREATE TRIGGER hold AFTER INSERT ON order_line FOR EACH ROW WHEN (NEW.order_id = 60) EXECUTE FUNCTION hold()
+CREATE TRIGGER hold AFTER INSERT ON order_line FOR EACH ROW WHEN (NEW.order_id = 120) EXECUTE FUNCTION hold()
 END
 my $original = contents($live, 'shop');
 my ($live2, $archive2) = map { standby_of($_) } $live, $archive;
@@ -103,8 +106,8 @@ is(sql($live2, 'SELECT count(*) FROM event', 'shop'), 2501, 'the promoted source
 
 # The job continues there, until the destination dies.
 ($caller, $blocker) = call_until_held($pg1, 'order_line');
-is(sql($live2, 'SELECT count(*), (SELECT count(*) FROM order_line) FROM event', 'shop'), '1|1500',
-	'the job finishes that table on the new source, and begins with the children');
+is(join(' ', map { sql($live2, "SELECT count(*) FROM $_", 'shop') } qw(event orders order_line)), '1 50 1100',
+	'the job finishes that table on the new source, and moves one chunk of families');
 $archive->stop('immediate');
 like($caller->wait, qr/ERROR: .*"archive_destination"/, 'it fails with the destination');
 $_->quit foreach $caller, $blocker;
