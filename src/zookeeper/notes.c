@@ -208,12 +208,16 @@ on_note(Zk *zk, ZklOp *op, ZklTime now)
 	zk_asked_answer(zk, op->place, ZKL_RC_OK);
 }
 
-/* If it could not be made, that is why there is no note. */
+/*
+ * If it could not be made, that is why there is no note. After a throttled creation, the note's own reply
+ * decides: without the folder it counts as a conflict, and the backend repeats its write.
+ */
 static void
 on_folder_made(Zk *zk, ZklOp *op, ZklTime now)
 {
 	(void) now;
-	if (zk_asked_of(zk, op, op->place) != NULL && op->rc != ZKL_RC_OK && op->rc != ZKL_RC_NODEEXISTS)
+	if (zk_asked_of(zk, op, op->place) != NULL && op->rc != ZKL_RC_OK && op->rc != ZKL_RC_NODEEXISTS &&
+		op->rc != ZKL_RC_THROTTLED)
 		zk_asked_answer(zk, op->place, op->rc);
 }
 

@@ -230,6 +230,11 @@ execute(int c, Packet *request, bool answer)
 	switch (request->op)
 	{
 		case ZKL_OP_MKDIRS:
+			if (random_below(10) == 0)
+			{
+				reply.rc = ZKL_RC_THROTTLED;
+				break;
+			}
 			if (!sim.directory)
 				sim.next_digits = 0;
 			sim.directory = true;

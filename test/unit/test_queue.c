@@ -175,6 +175,23 @@ test_parents(void)
 	zkl_queue_made_dirs(&queue, ZKL_RC_NOAUTH);
 	zkl_queue_created(&queue, ZKL_RC_NONODE, NULL, 0, 0);
 	CHECK_INT(queue.failure, ZKL_RC_NOAUTH, "parents that may not be made: that is the failure");
+
+	queue = fresh(false);
+	send_all(&queue);
+	zkl_queue_created(&queue, ZKL_RC_NONODE, NULL, 0, 0);
+	zkl_queue_listed(&queue, ZKL_RC_NONODE, 1, NULL);
+	for (int i = 0; i < 100; i++)
+	{
+		zkl_queue_tick(&queue, false);
+		send_all(&queue);
+		zkl_queue_made_dirs(&queue, ZKL_RC_THROTTLED);
+		zkl_queue_created(&queue, ZKL_RC_NONODE, NULL, 0, 0);
+		zkl_queue_listed(&queue, ZKL_RC_NONODE, 1, NULL);
+	}
+	CHECK_INT(queue.state, ZKL_QUEUE_NEW, "a throttled directory never fails the request");
+	CHECK_INT(zkl_queue_wanted(&queue), 0, "the request pauses");
+	zkl_queue_tick(&queue, false);
+	CHECK_INT(send_all(&queue), ZKL_OP_MKDIRS | ZKL_OP_CREATE | ZKL_OP_LIST, "and is repeated at the next tick");
 }
 
 static void
