@@ -465,11 +465,47 @@ test_two_servers(void)
 	CHECK_INT(wait_for(500, "mine"), 0, "the_older_request: leaves it to the younger one");
 }
 
+/* Give the mailboxes of the searches to other backends, or free them again. */
+static void
+set_mailboxes(ZklDeskState state)
+{
+	for (int i = ZKL_DESKS - ZKL_DESKS_DEADLOCKS; i < ZKL_DESKS; i++)
+		pg_atomic_write_u64(&zkl_desks[i].word, zkl_desk_with_state(pg_atomic_read_u64(&zkl_desks[i].word), state));
+}
+
+/* The test chooses the times, and the worker does not run. */
+static void
+test_busy_mailboxes(void)
+{
+	ZklTime		now = zkl_now() + ZKL_MS(10000);
+	ZklTime		start;
+	int			wakeups = 0;
+
+	begin_cycle();
+	(void) wait_for(500, NULL);
+	set_mailboxes(ZKL_DESK_ASKED);
+	zkl_deadlock_begin(OWN_ENTRY);
+
+	/* The next look of this server is far away, so only the search wakes the backend. */
+	pg_atomic_write_u64(&zkl_shared->board.next, now + ZKL_MS(60000));
+	DeadlockTimeout = 1000;
+	start = now;
+	now = zkl_deadlock_watch(now);
+	CHECK_INT(now - start, ZKL_MS(10), "a search that finds no mailbox tries again soon");
+	for (; now < start + ZKL_MS(10000); wakeups++)
+		now = zkl_deadlock_watch(now);
+	CHECK(wakeups < 60, "but it polls less often while all mailboxes stay busy");
+	zkl_deadlock_end();
+	DeadlockTimeout = 20;
+	set_mailboxes(ZKL_DESK_FREE);
+}
+
 int
 main(void)
 {
 	test_one_server();
 	test_two_servers();
+	test_busy_mailboxes();
 	stop_server();
 	return check_done();
 }
