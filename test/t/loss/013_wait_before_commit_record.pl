@@ -140,7 +140,7 @@ is($node_a->safe_psql('postgres', 'SELECT (SELECT count(*) FROM deferred) + (SEL
 		my $n = $many ? 250_000 : 1;
 		$holder->query("BEGIN; INSERT INTO work VALUES ('many $n'); SELECT count(pg_notify('c', i || repeat('x', 250))) FROM generate_series(1, $n) i");
 		my $answer = $holder->query('COMMIT');
-		$many ? like($answer, qr/ERROR:  ZK001: .*too little to commit/s, 'many notifications: refused with a lease that is too short for them')
+		$many ? like($answer, qr/ERROR:  ZK001: .*too little to commit; the transaction's notifications need \d+ ms.*send fewer/s, 'many notifications: refused with a lease that is too short for them')
 		  : unlike($answer, qr/ERROR/, 'one notification: the same lease will do');
 	}
 	is($node_a->safe_psql('postgres', q{SELECT string_agg(what, ' ') FROM work WHERE what ~ 'many'}), 'many 1', 'many notifications: no row');
