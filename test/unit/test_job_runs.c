@@ -129,11 +129,30 @@ test_bounds(void)
 	runs = entries_of(note.data, note.len);
 	CHECK_INT(runs.n, 2, "two of the longest entries fit");
 	CHECK(strlen(runs.list[1].caller) == 63 && strlen(runs.list[1].error) == 198, "texts are cut between characters");
+	CHECK_STR(runs.list[1].caller + 57, "\xe2\x82\xac...", "a cut caller ends with the mark");
+	CHECK_STR(runs.list[1].error + 192, "\xe2\x82\xac...", "and so does a cut error");
 
 	note.len = 0;
 	for (int i = 10; note.len + 32 < sizeof(note.data); i++)
 		note.len += (size_t) snprintf(note.data + note.len, 32, "%d\t1\t1\t1\tdone\t1\t\t\n", i);
 	CHECK_INT(entries_of(note.data, note.len).n, ZKL_RUNS_PER_NOTE, "a note of tiny entries is read up to the limit");
+}
+
+static void
+test_mark(void)
+{
+	static const char *const cases[][2] = {
+		{"1234567", "1234567"}, {"12345678", "1234..."}, {"123\xc3\xa4xyz", "123..."},
+		{"12\xc3\xa4wxyz", "12\xc3\xa4..."}, {"1\xf0\x9f\x98\x80xyz", "1..."}, {"123456\xc3\xa4", "1234..."},
+		{"123456\xc2\x85", "123456 "}, {"1234...", "1234..."}
+	};
+	char		copy[8];
+
+	for (size_t i = 0; i < sizeof(cases) / sizeof(*cases); i++)
+	{
+		zkl_record_copy_text(copy, sizeof(copy), cases[i][0]);
+		CHECK(strcmp(copy, cases[i][1]) == 0, "text %zu has the mark only if it is cut", i);
+	}
 }
 
 static void
@@ -296,6 +315,7 @@ main(void)
 {
 	test_format();
 	test_bounds();
+	test_mark();
 	test_order();
 	test_record();
 	test_cause();

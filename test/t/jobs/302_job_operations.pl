@@ -56,7 +56,7 @@ like($s->query(run_due('fails', 'SELECT 1/0')), qr/ERROR:  22012/, 'a single cal
 is(job($node_b, 'fails', 'state, failures, last_error, last_error_at <= now(), next_tick'), "failing|2|a: 22012: division by zero|t|$t0", 'failures are shown');
 like(log_since($node_a, 0), qr/job "fails": tick \Q$t0\E failed after [\d.]+ s, caller "a": 22012: division by zero$/m, 'and logged');
 $s->query(run_due('fails', q{DO $$ BEGIN RAISE '"%', repeat(E'\n\\\\', 5000); END $$}));
-like(job($node_b, 'fails', 'last_error'), qr/\Aa: P0001: "(?: \\){100,} ?\z/, 'a long message is cut');
+like(job($node_b, 'fails', 'last_error'), qr/\Aa: P0001: "(?: \\){100,} ?\.\.\.\z/, 'a long message is cut, and ends with a mark');
 like($s->query("SELECT zk_job_skip('fails', '$t1')"), qr/WARNING: .* still open.*^\Q$t2\E\z/ms, 'zk_job_skip warns, and returns the next tick');
 is(job($node_b, 'fails', 'state, failures, skipped_to'), "overdue|0|$t1", 'a skip ends the failure');
 $s->query(run_due('fails', 'SELECT 1/0') . "; SELECT zk_job_skip('fails', '$t1')");
