@@ -82,6 +82,21 @@ test_faults(void)
 	CHECK(!zkl_pattern_parse(longest, &pattern, &fault), "129 are not");
 }
 
+/* Is the hint's first quoted text a schedule, or the weekday of one? */
+static bool
+has_valid_example(const char *hint)
+{
+	const char *quoted = strchr(hint, '\'') + 1;
+	char		example[ZKL_SCHEDULE_MAX + 1];
+	char		stored[ZKL_SCHEDULE_MAX + 1];
+	ZklPattern	pattern;
+	ZklPatternFault fault;
+
+	snprintf(example, sizeof(example), "%s%.*s", strstr(hint, "range") != NULL ? "0 2 * * " : "",
+			 (int) strcspn(quoted, "'"), quoted);
+	return zkl_spelling_parse(example, stored, &pattern, &fault);
+}
+
 static void
 test_translations(void)
 {
@@ -126,6 +141,12 @@ test_translations(void)
 		CHECK(!zkl_spelling_parse(refused[i][0], stored, &pattern, &fault) &&
 			  strstr(fault.reason, refused[i][1]) != NULL,
 			  "refusal %zu names its cause", i);
+	for (size_t i = 0; i < lengthof(refused); i++)
+	{
+		(void) zkl_spelling_parse(refused[i][0], stored, &pattern, &fault);
+		if (fault.hint != NULL)
+			CHECK(has_valid_example(fault.hint), "the example in the hint of refusal %zu is accepted", i);
+	}
 	snprintf(longest, sizeof(longest), "%0*d/5 * * * *", ZKL_SCHEDULE_MAX - 10, 1);
 	CHECK(!zkl_spelling_parse(longest, stored, &pattern, &fault) && strstr(fault.reason, "128") != NULL,
 		  "the stored spelling must fit");
