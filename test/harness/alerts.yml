@@ -141,3 +141,88 @@ tests:
         eval_time: 25m
         exp_samples: [{labels: '{alertname="ZklockJobStopped", name="archive"}', value: 1}]
       - {expr: 'count(ALERTS)', eval_time: 35m, exp_samples: []}
+
+  # Each job fails at 10m. The exporter writes NaN for a retry delay that does not apply, which -1 stands for here.
+  - name: a single failure that the retry repairs
+    interval: 1m
+    input_series:
+      # The archive's delay, and a retry that works for two hours
+      - {series: 'zklock_job_info{name="archive", state="failing"}', values: '_x10 1x130 stale'}
+      - {series: 'zklock_job_info{name="archive", state="idle"}', values: '1x9 stale _x130 1x200'}
+      - {series: 'zklock_job_error_retry_delay_seconds{name="archive"}', values: '_x10 600x10 -1x300'}
+      - {series: 'zklock_job_error_retry_running{name="archive"}', values: '_x10 0x10 1x119 0x180'}
+      # A delay of two hours, after which the server waits for another one's turn
+      - {series: 'zklock_job_info{name="slow", state="failing"}', values: '_x10 1x127 stale'}
+      - {series: 'zklock_job_info{name="slow", state="idle"}', values: '1x9 stale _x127 1x200'}
+      - {series: 'zklock_job_error_retry_delay_seconds{name="slow"}', values: '_x10 7200x127 -1x200'}
+      # No delay, and a second such failure an hour later
+      - {series: 'zklock_job_info{name="twice", state="failing"}', values: '_x10 1x7 stale _x51 1x7 stale'}
+      - {series: 'zklock_job_info{name="twice", state="idle"}', values: '1x9 stale _x7 1x51 stale _x7 1x200'}
+      - {series: 'zklock_job_error_retry_delay_seconds{name="twice"}', values: '_x10 0x7 -1x51 0x7 -1x200'}
+    promql_expr_test:
+      - {expr: 'max_over_time(ALERTS{alertstate="firing"}[4h])', eval_time: 4h, exp_samples: []}
+
+  - name: failures that no retry repairs
+    interval: 1m
+    input_series:
+      - {series: 'zklock_job_info{name="no retry", state="failing"}', values: '_x10 1x50'}
+      - {series: 'zklock_job_error_retry_delay_seconds{name="no retry"}', values: '_x10 -1x50'}
+      - {series: 'zklock_job_info{name="fails again", state="failing"}', values: '_x10 1x50'}
+      - {series: 'zklock_job_error_retry_delay_seconds{name="fails again"}', values: '_x10 600x9 -1x40'}
+      - {series: 'zklock_job_info{name="never retried", state="failing"}', values: '_x10 1x50'}
+      - {series: 'zklock_job_error_retry_delay_seconds{name="never retried"}', values: '_x10 600x50'}
+      - {series: 'zklock_job_info{name="hangs", state="failing"}', values: '_x10 1x50'}
+      - {series: 'zklock_job_error_retry_running{name="hangs"}', values: '_x10 1x29 0x20'}
+    promql_expr_test:
+      - expr: min by (alertname, name) (min_over_time(timestamp(ALERTS{alertstate="firing"})[1h:1m])) / 60
+        eval_time: 1h
+        exp_samples:
+          - {labels: '{alertname="ZklockJobFailing", name="no retry"}', value: 15}
+          - {labels: '{alertname="ZklockJobFailing", name="fails again"}', value: 25}
+          - {labels: '{alertname="ZklockJobFailing", name="never retried"}', value: 31}
+          - {labels: '{alertname="ZklockJobFailing", name="hangs"}', value: 45}
+
+  # The job metrics end at 20m, the lease at 21m. Both return at 50m, and the cached metric at 55m. At 60m all is well.
+  - name: an outage of the coordinator neither ends nor raises an alert for a job
+    interval: 1m
+    input_series:
+      - {series: 'zklock_session_lease_left_seconds{instance="a"}', values: '7x20 0x28 7x30'}
+      - {series: 'zklock_job_info{instance="a", name="backup", state="failing"}', values: '1x19 stale _x29 1x9 stale'}
+      - {series: 'zklock_job_info{instance="a", name="backup", state="idle"}', values: '_x60 1x20'}
+      - {series: 'zklock_job_info{instance="a", name="report", state="overdue"}', values: '1x19 stale _x29 1x9 stale'}
+      - {series: 'zklock_job_info{instance="a", name="report", state="idle"}', values: '_x60 1x20'}
+      - {series: 'zklock_job_call_age_seconds{instance="a", name="report"}', values: '999x19 stale _x29 999x9 0x20'}
+      - {series: 'zklock_job_run_stops{instance="a", name="report"}', values: '3x19 stale _x34 3x4 0x20'}
+      - {series: 'zklock_job_error_age_seconds{instance="a", name="report"}', values: '30x19 stale _x29 30x9 9999x20'}
+      - {series: 'zklock_job_error_target_behind{instance="a", name="report"}', values: '1x19 stale _x29 1x30'}
+      - {series: 'zklock_jobs_tick_age_seconds{instance="a", name="mail"}', values: '99999x19 stale _x29 99999x9 0x20'}
+      - {series: 'zklock_jobs_tick_age_seconds{instance="a", name="early"}', values: '-9999x19 stale _x29 -9999x9 0x20'}
+      # A healthy weekly job, whose target keeps reporting, and which had one error just before the outage
+      - {series: 'zklock_job_info{instance="a", name="weekly", state="idle"}', values: '1x19 stale _x29 1x30'}
+      - {series: 'zklock_job_error_age_seconds{instance="a", name="weekly"}', values: '_x19 30 stale _x29 1900x30'}
+      - {series: 'zklock_target_jobs_tick_age_seconds{instance="target", name="weekly"}', values: '500000x80'}
+    promql_expr_test:
+      - expr: sum by (alertname) (count_over_time(ALERTS{alertstate="firing"}[40m30s]))
+        eval_time: 59m
+        exp_samples:
+          - {labels: '{alertname="ZklockNoLease"}', value: 28}
+          - {labels: '{alertname="ZklockJobFailing"}', value: 41}
+          - {labels: '{alertname="ZklockJobOverdue"}', value: 41}
+          - {labels: '{alertname="ZklockJobNotCalled"}', value: 41}
+          - {labels: '{alertname="ZklockJobErrors"}', value: 41}
+          - {labels: '{alertname="ZklockJobStopped"}', value: 41}
+          - {labels: '{alertname="ZklockJobTargetBehind"}', value: 41}
+          - {labels: '{alertname="ZklockTickOld"}', value: 41}
+          - {labels: '{alertname="ZklockTickInFuture"}', value: 41}
+      - {expr: 'count(ALERTS)', eval_time: 60m, exp_samples: []}
+
+  - name: the only job is removed while it fails
+    interval: 1m
+    input_series:
+      - {series: 'zklock_session_lease_left_seconds{instance="a"}', values: '7x40'}
+      - {series: 'zklock_job_info{instance="a", name="backup", state="failing"}', values: '1x19 stale'}
+      - {series: 'zklock_job_call_age_seconds{instance="a", name="backup"}', values: '999x19 stale'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="ZklockJobMissing"}', value: 1}]

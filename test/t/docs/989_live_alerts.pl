@@ -1,5 +1,6 @@
 # A real Prometheus scrapes real exporters with the files of doc/examples. It reports a dead server, and a job that
-# has stopped at its deadline three times in a row. A remark in the history raises no alert.
+# has stopped at its deadline three times in a row. A remark in the history raises no alert, and neither does a single
+# failure that a retry can repair. An outage of the coordinator raises its own alert, and ends none of a job.
 #
 # Either coordinator will do.
 
@@ -12,6 +13,8 @@ use JSON::PP qw(decode_json);
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
+use Time::HiRes qw(time);
+use ZkSchedules qw(schedule_hourly run_due answer);
 use ZkTest;
 
 # Their packages start services, so test/run does not install them.
@@ -20,8 +23,8 @@ foreach my $program (qw(prometheus prometheus-postgres-exporter))
 	plan skip_all => "no $program (package $program)" unless grep { -x "$_/$program" } split /:/, $ENV{PATH};
 }
 
-my $zk = coordinator()->start;
-my %node = map { ($_ => zk_server($_, $zk)) } qw(a b);
+my $zk = coordinator(tick => 2000)->start;
+my %node = map { ($_ => zk_server($_, $zk, conf => 'zklock.session_timeout = 20s')) } qw(a b);
 my %address = map { ($_ => '127.0.0.1:' . PostgreSQL::Test::Cluster::get_free_port()) } qw(a b monitor);
 my $directory = PostgreSQL::Test::Utils::tempdir();
 my %process;
@@ -57,11 +60,15 @@ sub start
 	return;
 }
 
+my $client = HTTP::Tiny->new(proxy => undef, http_proxy => undef);
+
+# Returns the metrics of server a.
+sub scrape { return $client->get("http://$address{a}/metrics")->{content}; }
+
 # Returns the series of a query in one line, each with the values of its labels and its own value.
 sub series
 {
 	my ($query) = @_;
-	my $client = HTTP::Tiny->new(proxy => undef, http_proxy => undef);
 	my $answer = $client->post_form("http://$address{monitor}/api/v1/query", { query => $query });
 	return 'no answer' unless $answer->{success};
 	my @lines;
@@ -94,8 +101,8 @@ foreach my $name (sort keys %node)
 	start($name, 'prometheus-postgres-exporter', '--extend.query-path=doc/examples/postgres_exporter.yml');
 }
 
-# Alerts that wait for five minutes do not wait here.
-append_to_file("$directory/rules.yml", slurp_file('doc/examples/prometheus-rules.yml') =~ s/for: 5m/for: 0s/gr);
+# Alerts that wait for one or five minutes do not wait here.
+append_to_file("$directory/rules.yml", slurp_file('doc/examples/prometheus-rules.yml') =~ s/for: [15]m/for: 0s/gr);
 append_to_file("$directory/prometheus.yml", <<"END");
 global: {scrape_interval: 4s, evaluation_interval: 1s}
 rule_files: [rules.yml]
@@ -106,7 +113,7 @@ scrape_configs:
 END
 start('monitor', 'prometheus', "--config.file=$directory/prometheus.yml", "--storage.tsdb.path=$directory/data");
 
-my $firing = 'count by (alertname, name, instance) (ALERTS{alertstate="firing", alertname=~"Zklock(Job|Server).*"})';
+my $firing = 'count by (alertname, name, instance) (ALERTS{alertstate="firing", alertname=~"Zklock(Job|Server|NoLease).*"})';
 my $stopped = 'ZklockJobStopped behind 1';
 becomes('sum(zklock_session_connected)', 2, 'Prometheus has the metrics of both servers');
 becomes('max by (name) (zklock_job_run_stops)', 'behind 3, recovered 1, remarked 0',
@@ -119,6 +126,49 @@ $node{a}->start;
 becomes($firing, $stopped, 'which ends when it is back');
 (delete $process{b})->kill_kill;
 becomes($firing, "$stopped, ZklockServerDown $address{b} 1", 'a host that does not answer raises it too');
+
+# Each job has a schedule with an open tick, retry settings, and a number of failed attempts.
+my %failed = (
+	delayed => [ [], q{'10 minutes'}, 1 ],
+	undelayed => [ [], undef, 1 ],
+	retrying => [ [], undef, 1 ],
+	open_for_days => [ [q{max_delay => '3 days'}], q{'2 hours'}, 1 ],
+	closes_first => [ [], q{'2 hours'}, 1 ],
+	no_retry => [ [q{mode => 'no retry'}], undef, 1 ],
+	one_attempt => [ [], 'NULL, 1', 1 ],
+	twice => [ [], undef, 2 ]);
+foreach my $job (sort keys %failed)
+{
+	my ($settings, $retry, $failures) = @{ $failed{$job} };
+	sql($node{a}, schedule_hourly($job, @$settings));
+	sql($node{a}, "SELECT zk_job_set_retry('$job', $retry)") if defined $retry;
+	answer($node{a}, run_due($job, 'SELECT 1 / 0')) foreach 1 .. $failures;
+}
+my $runner = ZkTest::Session->new($node{a});
+like($runner->query(q{SELECT outcome FROM zk_job_begin('retrying')}), qr/^started$/, 'a retry runs');
+becomes('count(zklock_job_info{state="failing"})', 8, 'eight jobs have failed');
+becomes('max by (name) (zklock_job_error_retry_delay_seconds >= 0)', 'delayed 600, open_for_days 7200, undelayed 0',
+	'three of them wait for their retry');
+$firing = 'count by (alertname, name) (ALERTS{alertstate="firing", alertname=~"Zklock(JobFailing|JobStopped|NoLease)"})';
+my $failing = join ', ', map { "ZklockJobFailing $_ 1" } qw(closes_first no_retry one_attempt twice);
+becomes($firing, "$failing, $stopped", 'only those without a retry, and the one that has failed twice, raise an alert');
+$runner->query(q{SELECT zk_job_end('retrying')});
+$runner->quit;
+
+# The coordinator falls silent.
+$zk->freeze_all;
+$node{a}->poll_query_until('postgres', q{SELECT now() - last_heartbeat > '7 s' FROM zk_session}) or die 'no outage';
+my @queries = slurp_file('doc/examples/postgres_exporter.yml') =~ /^  query: \|\n((?:    .*\n)+)/mg;
+unlike(answer($node{a}, join ';', @queries), qr/ERROR/, 'no query waits for it, even before the lease lapses');
+becomes($firing, "$failing, $stopped, ZklockNoLease 1", 'the outage raises its alert, and ends no other');
+ok(ever_faster_than(1, sub { my $began = time; scrape(); return time - $began }), 'a scrape takes less than a second');
+like(scrape(), qr/^zklock_session_lease_left_seconds\S* 0$/m, 'and shows that there is no lease');
+is(series('count(zklock_job_info)'), '', 'the jobs are unknown meanwhile');
+
+$zk->thaw_all;
+wait_for_lease($node{a});
+sql($node{a}, q{SELECT zk_job_skip('twice', now())});
+becomes($firing, "$failing, $stopped" =~ s/ZklockJobFailing twice 1, //r, 'afterwards, the alerts follow the jobs again');
 
 $_->stop foreach values %node;
 done_testing();
