@@ -103,7 +103,7 @@ is(sql($servers[$_], q{SELECT string_agg(subject || ': ' || detail, ' ') FROM zk
 
 # The recipes of the manual for operators. The first host of the target is down.
 my %recipe = map { slurp_file("$doc/$_.md") =~ /^```sql ([\w-]+)\n(.*?)^```$/msg }
-  qw(operations troubleshooting internals/jobs);
+  qw(operations troubleshooting);
 my $down = PostgreSQL::Test::Utils::tempdir_short();
 sql($_, 'UPDATE cron.job SET active = false') foreach @servers;
 sql($servers[0], $recipe{'target-hosts'} =~ s/ledger1\.example,ledger2\.example/$down,$host/r);

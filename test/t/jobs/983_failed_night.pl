@@ -34,12 +34,8 @@ END
 my $archiver = ZkTest::Session->new($home, user => 'archiver');
 
 my $old = q{placed_at < timestamptz ''2026-02-01''};
-my $lines = "order_id IN (SELECT id FROM orders WHERE $old)";
-my $move = <<"END";
-CALL zk_batch_copy('orders', '$old', '$source', '$destination', overwrite => true);
-CALL zk_batch_move('order_line', '$lines', '$source', '$destination', chunk_rows => 70);
-CALL zk_batch_move('orders', '$old', '$source', '$destination')
-END
+my $move = "CALL zk_batch_move_with_children('orders', '$old', '$source', '$destination', "
+  . q{chunk_rows => 70, children => ARRAY['order_line'])};
 my $command;
 
 # Begins a night with 150 orders that have one line each. Its tick was five hours ago.
@@ -47,12 +43,11 @@ sub prepare
 {
 	($command) = (@_, $move);
 	run($_, <<'END') foreach $source, $destination;
-DROP TABLE IF EXISTS order_line, orders;
+DROP TABLE IF EXISTS note, audit, order_line, orders;
 CREATE TABLE orders (id bigint PRIMARY KEY, placed_at timestamptz NOT NULL);
 CREATE TABLE order_line (order_id bigint REFERENCES orders ON DELETE CASCADE, line_no int, item text,
 	PRIMARY KEY (line_no, order_id));
-GRANT SELECT, INSERT, UPDATE ON orders TO archiver;
-GRANT SELECT, INSERT ON order_line TO archiver
+GRANT SELECT, INSERT ON orders, order_line TO archiver
 END
 	run($source, <<'END');
 GRANT UPDATE, DELETE ON orders, order_line TO archiver;
@@ -84,11 +79,11 @@ sub remedy { my ($cause) = @_; return row_of($cause)->[2] =~ /`(.*?)`/ ? $1 : di
 sub shows
 {
 	my ($cause) = @_;
-	my $texts = join '|', map { quotemeta } row_of($cause)->[0] =~ /`(.*?)`/g;
 	in_morning();
 	my $shown = run('here', $block{'failed-night'});
 	note $shown;
-	return like($shown, qr/$texts/, "$cause: the queries show the page's text");
+	my ($first) = grep { grep { index($shown, $_) >= 0 } $_->[0] =~ /`(.*?)`/g } @rows;
+	return is($first->[0], row_of($cause)->[0], "$cause: that is the first row that applies");
 }
 
 sub sizes { return join ' ', map { run($_, 'SELECT count(*) FROM order_line') } $source, $destination; }
@@ -103,7 +98,7 @@ sub finishes
 	return is(run('here', q{SELECT state FROM zk_jobs}), 'idle', "$cause: it is idle");
 }
 
-is(scalar @rows, 7, 'each row of the page has a case here');
+is(scalar @rows, 8, 'each row of the page has a case here');
 
 prepare();
 shows('too late');
@@ -144,22 +139,61 @@ foreach my $locked ('orders WHERE id <= 3', 'order_line')
 	finishes("locked $locked", '0 0');
 }
 
-# The move of the lines skips a locked one, and its order would then cascade to it.
-prepare();
-my $reader = session_in($source);
-run($reader, 'BEGIN; SELECT FROM order_line WHERE order_id = 7 FOR KEY SHARE');
-at_night();
-shows('A child has stayed');
-like(run($source, remedy('locked rows')), qr/order_id = 7 FOR KEY SHARE/, "the page's query finds that transaction too");
-$reader->quit;
-finishes('A child has stayed');
+foreach my $action ('CASCADE', 'NO ACTION')
+{
+	prepare();
+	run($source, <<"END");
+CREATE TABLE note (order_id bigint PRIMARY KEY REFERENCES orders ON DELETE $action);
+GRANT SELECT, UPDATE, DELETE ON note TO archiver;
+INSERT INTO note VALUES (7)
+END
+	run($destination, 'CREATE TABLE note (order_id bigint PRIMARY KEY); GRANT SELECT, INSERT ON note TO archiver');
+	at_night();
+	shows('does not list a child table');
+	$command =~ s/'order_line'/'order_line', 'note'/;
+	finishes("an unlisted child with $action");
+}
 
-# Leaves the first chunk of lines in both tables, as a move does that is interrupted between its commits.
+prepare();
+run($source, <<'END');
+CREATE TABLE audit (id bigint);
+CREATE FUNCTION log_order() RETURNS trigger LANGUAGE plpgsql AS $$
+	BEGIN INSERT INTO audit VALUES (OLD.id); RETURN NULL; END $$;
+CREATE TRIGGER log AFTER DELETE ON orders FOR EACH ROW EXECUTE FUNCTION log_order()
+END
+run('here', q{SELECT zk_job_set_retry('archive', '10 hours')});
+at_night();
+shows('lacks a privilege');
+run($source, remedy('lacks a privilege'));
+
+# The retry delay, and both ways around it
+my $why = 'SELECT running_tick, holder, failures, retry_at > now() FROM (' . $block{'why-busy'} =~ s/;$/) why/mr;
+like(at_night(), qr/^busy\|/, 'the retry delay makes the job busy');
+is(run('here', $why), '||1|t', "the page's query shows that");
+run('here', $block{'run-today'});
+like(at_night(), qr/^done\|/m, 'an added tick runs at once');
+is(sizes(), '0 150', 'and takes all rows');
+
+prepare('SELECT 1 / 0');
+run('here', q{SELECT zk_job_set_retry('archive', '10 hours')});
+at_night();
+run('here', $block{'no-delay'});
+$command = $move;
+like(at_night(), qr/^done\|/m, 'without the delay, the failed tick runs at once');
+
+prepare();
+run('here', q{SELECT zk_lock_acquire('archive')});
+like(at_night(), qr/^busy\|/, 'a holder outside an attempt makes the job busy');
+like(run('here', $why), qr/\A\|\w+\|0\|\z/, 'the query names its server');
+run('here', q{SELECT zk_lock_release('archive')});
+poll_until(sub { run('here', $why) eq '||0|' }) // die 'the lock stays taken';
+
+# Leaves the first chunk in both tables, as a move does that is interrupted between its commits.
 sub interrupt
 {
 	prepare();
 	run($destination, <<'END');
-INSERT INTO orders SELECT generate_series(1, 150), '2026-01-01';
+INSERT INTO orders SELECT generate_series(1, 70), '2026-01-01';
 INSERT INTO order_line SELECT generate_series(1, 70), 1, 'tea'
 END
 	return;
@@ -167,11 +201,13 @@ END
 
 interrupt();
 run($source, q{UPDATE order_line SET item = 'pen' WHERE order_id = 7});
-my ($hint) = at_night() =~ /^HINT:  (.*)$/m;
+my $move_line = "CALL zk_batch_move('order_line', 'order_id = 7', '$source', '$destination')";
+my ($hint) = $archiver->query(run_due('archive', $move_line)) =~ /^HINT:  (.*)$/m;
 like($hint, qr/interrupted move.*owner update the copy/, 'the hint names the cause and the remedy');
 unlike($hint, qr/delet|overwrite/i, 'it advises no deletion, and no argument that a move lacks');
+at_night();
 shows('A different copy');
-run($destination, remedy('A different copy'));
+run($destination, $block{'update-copy'});
 finishes('A different copy');
 is(run($destination, q{SELECT order_id FROM order_line WHERE item = 'pen'}), 7, 'the change is archived');
 
