@@ -106,8 +106,13 @@ $events{TERM} = sub {
 	poll_until(sub { contenders($etcd, 'kept') == 2 }) // die 'no waiter';
 
 	$etcd->move_leader($leader);
+	my $lease = session_of($etcd, $node->name);
 	$etcd->freeze_disk($leader);
 	cmp_ok(write_by_way_of(13, @others), '>', 0, 'its disk stands still, and the others go on under another leader');
+
+	# Not every version of etcd revokes the old lease when the leader wakes, so check the move itself.
+	my $key = lock_directory('kept') . '/' . (queue($etcd, 'kept'))[0];
+	ok(defined poll_until(sub { $etcd->stat($key)->{ephemeralOwner} ne $lease }), "the lock leaves the former leader's lease");
 	$etcd->thaw_disk($leader);
 	write_by_way_of(10, @others);
 
