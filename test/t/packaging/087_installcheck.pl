@@ -53,5 +53,19 @@ foreach my $run ('first run', 'second run')
 	like($output, qr/All $tests tests passed/, "$run: all regression tests ran");
 }
 
+# "make check" runs test/run, also beside other goals. This copy of the Makefile has a test/run that fails.
+my $copy = PostgreSQL::Test::Utils::tempdir();
+mkdir "$copy/test";
+PostgreSQL::Test::Utils::append_to_file("$copy/$_", slurp_file($_)) foreach qw(Makefile zklock.control);
+PostgreSQL::Test::Utils::append_to_file("$copy/test/run", "#!/bin/sh\n[ -e zklock.so ] && echo 'tests run' || echo 'tests run after clean'\nexit 3\n");
+chmod 0755, "$copy/test/run";
+foreach my $case ([ 'check', 'tests run' ], [ 'clean check', 'tests run after clean' ], [ '-j2 clean check', 'tests run after clean' ])
+{
+	my ($goals, $expected) = @$case;
+	PostgreSQL::Test::Utils::append_to_file("$copy/zklock.so", '');
+	like(`make -C $copy PG_CONFIG=pg_config $goals 2>&1`, qr/^$expected$/m, "make $goals runs the tests");
+	isnt($?, 0, 'and fails with them');
+}
+
 $node->stop;
 done_testing();
