@@ -486,7 +486,10 @@ test_busy_mailboxes(void)
 	set_mailboxes(ZKL_DESK_ASKED);
 	zkl_deadlock_begin(OWN_ENTRY);
 
-	/* The next look of this server is far away, so only the search wakes the backend. */
+	/*
+	 * The next look of this server is far away, so only the search wakes the
+	 * backend.
+	 */
 	pg_atomic_write_u64(&zkl_shared->board.next, now + ZKL_MS(60000));
 	DeadlockTimeout = 1000;
 	start = now;
