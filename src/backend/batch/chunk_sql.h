@@ -45,9 +45,9 @@ extern char *zkl_chunk_lookup(const ZklTable *table, const ZklTable *source);
 
 /*
  * Returns a chunk of keys as an item of FROM, and in "condition" what joins it with the source's table, which
- * has no alias. The join needs no planner setting.
+ * has no alias. The join needs no planner setting. "has_subquery" concerns the statement's other conditions.
  */
-extern char *zkl_chunk_join(const ZklSide *source, char **condition);
+extern char *zkl_chunk_join(const ZklTable *table, bool has_subquery, char **condition);
 
 /* Returns the text of a column of "t", as a chunk has it. The expression needs the neutral settings. */
 extern char *zkl_chunk_text_of(const ZklColumn *column);

@@ -149,28 +149,29 @@ zkl_step_timer_stop(void)
 	return step_has_expired;
 }
 
-/* Between two other databases, one local transaction lasts for the whole call. It holds nothing. */
-void
-zkl_step_begin_long(void)
+/* Ends the time limit of the previous step. */
+static void
+end_step(void)
 {
 	has_deadline = false;
 	CHECK_FOR_INTERRUPTS();
 	step_has_expired = false;
-	ZKL_RESTART_TRANSACTION_TIMEOUT();
 }
 
+/* Between two other databases, one local transaction lasts for the whole call. It holds nothing. */
 void
 zkl_step_begin(void)
 {
-	zkl_step_begin_long();
+	end_step();
+	ZKL_RESTART_TRANSACTION_TIMEOUT();
 	deadline = zkl_now() + ZKL_MS(ZKL_STEP_SECONDS * 1000);
 	has_deadline = true;
 }
 
 void
-zkl_step_begin_idle(void)
+zkl_step_begin_unlimited(void)
 {
-	zkl_step_begin_long();
+	end_step();
 	ZKL_STOP_TRANSACTION_TIMEOUT();
 }
 
@@ -180,7 +181,7 @@ zkl_step_sleep(int64 microseconds)
 	static uint32 wait_event = 0;
 	ZklTime		end = zkl_now() + microseconds;
 
-	zkl_step_begin_idle();
+	zkl_step_begin_unlimited();
 	while (zkl_now() < end)
 		zkl_sleep((end - zkl_now()) / 1000, &wait_event, "ZklockBatchDelay");
 }

@@ -24,11 +24,8 @@ extern bool zkl_step_timer_stop(void);
 /* Begins a step that is canceled after ZKL_STEP_SECONDS. Each step has a transaction_timeout of its own. */
 extern void zkl_step_begin(void);
 
-/* Begins a step that only transaction_timeout limits. */
-extern void zkl_step_begin_long(void);
-
-/* Begins a step without any limit. The local transaction must hold no snapshot and no row. */
-extern void zkl_step_begin_idle(void);
+/* Begins a step without any limit, not even transaction_timeout. The local transaction must lock no row. */
+extern void zkl_step_begin_unlimited(void);
 
 /* Sleeps for that many microseconds, as such a step. */
 extern void zkl_step_sleep(int64 microseconds);

@@ -77,7 +77,7 @@ static const Rule rules[] = {
 		.test = "source_table = ANY (family)",
 		.code = ERRCODE_INVALID_PARAMETER_VALUE,
 		.problem = "is the source table, or shares a partition with it",
-		.hint = "Specify another destination or destination_table.",
+		.hint = "Specify another destination or destination_table. For a child table, specify destination_children.",
 	},
 	{
 		.uses = USE_WRITE,
