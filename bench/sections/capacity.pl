@@ -40,7 +40,7 @@ sub section_capacity
 		return "| $what | " . join(' | ', map { defined $_->{$field} ? sprintf("%s ($format)", @$_{ $field, @measured }) : '' } @rows{@products}) . ' |';
 	};
 	write_capacity(\@products,
-		$estimate->('One processor, with idle servers', 'servers', 'each takes %s of a second', 'server'),
+		$estimate->('One processor, with idle servers', 'servers', 'each uses %s of processor time per second', 'server'),
 		(map { $estimate->("One processor, with $_->[1]", "$_->[0] cycles", '%s each, at %s', "$_->[0] cycle", "$_->[0] rate") }
 			[ batched => sprintf 'cycles from %d connections on each of %d servers', CLIENTS, LOADED ],
 			[ single => sprintf 'cycles from one connection on each of %d servers, with pauses', SERVERS ],
