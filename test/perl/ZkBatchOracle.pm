@@ -4,6 +4,8 @@
 # also return what it returns in that order. The DELETE spares the rows that the batch has left, and the batch
 # must have reported each of them, and have a reason for it. For a move, the destination has the deleted rows.
 #
+# The application may be the victim of a deadlock only if a trigger has fired, and was itself slow or blocked.
+#
 # Copyright (c) 2026, zklock developers
 
 package ZkBatchOracle;
@@ -15,9 +17,10 @@ use Exporter 'import';
 use List::Util qw(first sum0);
 use ZkBatchRig qw(run);
 
-our @EXPORT_OK = qw(judge);
+our @EXPORT_OK = qw(judge is_fault_of_time);
 
-use constant { DEADLOCK => '40P01', BLOCKED => '55P03', MAX_BLOCKED_ROWS => 100 };
+use constant { DEADLOCK => '40P01', BLOCKED => '55P03', CANCELED => '57014', MAX_BLOCKED_ROWS => 100 };
+use constant VICTIM => 'the application is the victim of a deadlock';
 
 my $item_columns = 'serial_number, status, amount';
 
@@ -26,7 +29,11 @@ sub error_of { my ($answer) = @_; return $answer =~ /(?:ERROR|FATAL):  (\w{5})/ 
 # Returns the SQLSTATE of a write's error, or else its values.
 sub summary_of { my ($answer) = @_; return error_of($answer) || join ' ', split ' ', $answer; }
 
-sub tables_of { my ($race) = @_; return qw(item line), $race->{trigger} ? qw(audit total) : (); }
+sub tables_of
+{
+	my ($race) = @_;
+	return qw(item line), $race->{trigger} ? qw(audit total) : (), $race->{trigger} eq 'detail' ? 'detail' : ();
+}
 
 # Returns a query for a line that lists these columns of all rows.
 sub listing_of
@@ -58,10 +65,10 @@ sub excused_rows
 # Deletes the selected rows, except those with these numbers. Returns:
 #
 #	spared		the number of the selected rows that stay
-#	obstacles	of those, the number that have a child which the procedure must refuse
+#	obstacles	of those, the number that have a different copy, or a child which the procedure must refuse
 #	unexcused	and the number that have no reason to stay
 #	taken		the number of deleted rows
-#	moved		their list
+#	moved		the list of those and of the different copy
 #	problem		why the procedure must not delete them, if it must not
 sub plain_delete
 {
@@ -69,6 +76,7 @@ sub plain_delete
 	my ($table, $selected) = @$race{qw(table selected)};
 	my $stays = "serial_number = ANY ('$numbers')";
 	my $is_obstacle = $race->{refuses_children} ? 'serial_number IN (SELECT serial_number FROM line)' : 'false';
+	$is_obstacle = "($is_obstacle OR serial_number = $race->{different_row})";
 	my %deletion;
 
 	# Count the selected rows.
@@ -81,11 +89,12 @@ SELECT count(*) FILTER (WHERE $stays),
 FROM $table
 WHERE $selected
 END
-	return (%deletion, problem => 'a row with a child is deleted') if $parents;
+	return (%deletion, problem => 'a row with a child or a different copy is deleted') if $parents;
 
 	# Delete the others.
+	my $copy = $race->{different_row} ? "UNION ALL VALUES ($race->{different_row}, 1, -1)" : '';
 	$deletion{moved} = run($source, "WITH gone AS (DELETE FROM $table WHERE $selected AND NOT $stays RETURNING *)"
-		  . listing_of('gone', $item_columns));
+		  . listing_of("gone $copy", $item_columns));
 	return %deletion;
 }
 
@@ -132,11 +141,21 @@ sub difference_of
 	return join '; ', @parts;
 }
 
+# Can a chunk need over half of the statement_timeout? A trigger that catches lock timeouts waits again for each row.
+sub needs_half_of_timeout
+{
+	my ($race, $seen) = @_;
+	return 0 if !$race->{timeout};
+	return 2 * $race->{slowness} > $race->{timeout} || ($race->{handler} && $seen->{slow_runs});
+}
+
 # Returns what is wrong with the call's error, given an order that explains the tables.
 sub fault_of_error
 {
-	my ($race, $outcome, $error) = @_;
-	return '' if $error =~ /23503|23001|55000/ && $outcome->{obstacles};
+	my ($race, $outcome, $seen, $error) = @_;
+	return '' if $error =~ /23503|23001|55000/ && $race->{refuses_children} && $outcome->{obstacles};
+	return '' if $error eq '23000' && $race->{different_row};
+	return '' if $error eq CANCELED && needs_half_of_timeout($race, $seen);
 	my $may_give_up = $race->{is_lasting} && (!$outcome->{taken} || $outcome->{spared} >= MAX_BLOCKED_ROWS);
 	return $error eq BLOCKED && $may_give_up ? '' : "the call fails with $error";
 }
@@ -144,13 +163,14 @@ sub fault_of_error
 # The same for all of its messages.
 sub fault_of_call
 {
-	my ($race, $outcome, $messages) = @_;
+	my ($race, $outcome, $seen) = @_;
+	my $messages = $seen->{messages};
 	my $error = error_of($messages);
-	my $fault = $error && fault_of_error($race, $outcome, $error);
+	my $fault = $error && fault_of_error($race, $outcome, $seen, $error);
 	return $fault if $fault;
 
-	# These two errors can end a call before its last chunk.
-	return '' if $error eq BLOCKED || $error eq '55000';
+	# These errors can end a call before its last chunk.
+	return '' if $error eq BLOCKED || $error eq CANCELED || $error eq '55000';
 	my ($taken) = $messages =~ /NOTICE:  00000: (?:moved|purged) (\d+) rows? of (?!.* so far)/;
 	my $left = sum0 $messages =~ /(?|left (\d+) locked|\(left (\d+) row|lost track of (\d+))/g;
 	return 'the call leaves rows, and does not say so' if $outcome->{spared} > $left;
@@ -160,8 +180,11 @@ sub fault_of_call
 	return '';
 }
 
-# judge($race, $messages, $answer, $source, $destination): takes the messages of the call, the application's answer,
-# and a session in each database. Returns:
+# Can a stall of the machine cause this fault? The manual permits both for a chunk that takes long enough.
+sub is_fault_of_time { my ($fault) = @_; return $fault eq VICTIM || $fault eq 'the call fails with ' . CANCELED; }
+
+# judge($race, $seen, $answer, $source, $destination): takes what ZkBatchLanes has seen of the call, the application's
+# answer, and a session in each database. Returns:
 #
 #	error		the SQLSTATE of the call, or an empty text
 #	written		that of the write, or its values
@@ -172,8 +195,8 @@ sub fault_of_call
 #	taken		and the number that it has deleted
 sub judge
 {
-	my ($race, $messages, $answer, $source, $destination) = @_;
-	my %verdict = (error => error_of($messages), written => summary_of($answer));
+	my ($race, $seen, $answer, $source, $destination) = @_;
+	my %verdict = (error => error_of($seen->{messages}), written => summary_of($answer));
 	my %actual = (contents_of($race, $source), write => $verdict{written});
 	$actual{destination} = run($destination, listing_of('item', $item_columns)) if $destination;
 	my $numbers = run($source, q{SELECT coalesce(array_agg(serial_number), '{}') FROM item});
@@ -186,11 +209,11 @@ sub judge
 		my $difference = difference_of($outcome, \%actual);
 		push @details, "$order: $difference" if $difference;
 		next if $difference;
-		push @explaining, { %$outcome{qw(order spared taken)}, fault => fault_of_call($race, $outcome, $messages) };
+		push @explaining, { %$outcome{qw(order spared taken)}, fault => fault_of_call($race, $outcome, $seen) };
 		last if !$explaining[-1]{fault};
 	}
 	my $best = (first { !$_->{fault} } @explaining) // $explaining[0] // { fault => 'no serial order has this result' };
-	$best->{fault} ||= 'the application is the victim of a deadlock' if $is_victim && !$race->{trigger};
+	$best->{fault} ||= VICTIM if $is_victim && !$seen->{slow_runs};
 	return (%verdict, %$best, details => join "\n", @details);
 }
 
