@@ -21,6 +21,10 @@ our @EXPORT_OK = qw(judge is_fault_of_time);
 
 use constant { DEADLOCK => '40P01', BLOCKED => '55P03', CANCELED => '57014', MAX_BLOCKED_ROWS => 100 };
 use constant VICTIM => 'the application is the victim of a deadlock';
+use constant NEEDLESS => 'the call leaves rows that nothing holds back';
+
+# The seconds for which the batch repeats a blocked chunk.
+use constant PATIENCE => 10;
 
 my $item_columns = 'serial_number, status, amount';
 
@@ -141,12 +145,14 @@ sub difference_of
 	return join '; ', @parts;
 }
 
-# Can a chunk need over half of the statement_timeout? A trigger that catches lock timeouts waits again for each row.
+# Can a chunk need over half of the statement_timeout? The batch's measurement includes up to two round trips. A
+# trigger that catches lock timeouts waits again for each row.
 sub needs_half_of_timeout
 {
 	my ($race, $seen) = @_;
 	return 0 if !$race->{timeout};
-	return 2 * $race->{slowness} > $race->{timeout} || ($race->{handler} && $seen->{slow_runs});
+	my $seconds = $race->{slowness} + 2 * $race->{round_trip} / 1000;
+	return 2 * $seconds > $race->{timeout} || ($race->{handler} && $seen->{slow_runs});
 }
 
 # Returns what is wrong with the call's error, given an order that explains the tables.
@@ -174,14 +180,24 @@ sub fault_of_call
 	my ($taken) = $messages =~ /NOTICE:  00000: (?:moved|purged) (\d+) rows? of (?!.* so far)/;
 	my $left = sum0 $messages =~ /(?|left (\d+) locked|\(left (\d+) row|lost track of (\d+))/g;
 	return 'the call leaves rows, and does not say so' if $outcome->{spared} > $left;
-	return 'the call leaves rows that nothing holds back' if $outcome->{unexcused};
+
+	# A cascade would have ended the call with 55000. In the search for a different copy, it holds back its chunk.
+	my $is_refused = $race->{different_row} && $race->{action} =~ /CASCADE|SET NULL/ && $outcome->{obstacles} > 1;
+	return NEEDLESS if $outcome->{unexcused} && !$is_refused;
 	return 'the call reports a wrong number of rows' if ($taken // -1) != $outcome->{taken};
 	return 'the call succeeds, although all rows were blocked' if !$error && $race->{is_lasting} && !$outcome->{taken};
 	return '';
 }
 
-# Can a stall of the machine cause this fault? The manual permits both for a chunk that takes long enough.
-sub is_fault_of_time { my ($fault) = @_; return $fault eq VICTIM || $fault eq 'the call fails with ' . CANCELED; }
+# Can a stall of the machine have caused the fault of this result? A stalled chunk permits a deadlock, and 57014. A
+# stalled test can miss each short wait, and so keep its locks until the batch gives up.
+sub is_fault_of_time
+{
+	my ($result) = @_;
+	my $fault = $result->{fault};
+	return 1 if $fault eq VICTIM || $fault eq 'the call fails with ' . CANCELED;
+	return $result->{seconds} > PATIENCE && ($fault eq NEEDLESS || $fault eq 'the call fails with ' . BLOCKED);
+}
 
 # judge($race, $seen, $answer, $source, $destination): takes what ZkBatchLanes has seen of the call, the application's
 # answer, and a session in each database. Returns:
