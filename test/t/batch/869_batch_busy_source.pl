@@ -6,7 +6,7 @@ use strict;
 use warnings;
 
 use Test::More;
-use ZkBatchRig qw(start_rig stop_rig session_in caller_session run call_of batch tables ids await trigger);
+use ZkBatchRig qw(start_rig stop_rig add_server session_in caller_session run call_of batch tables ids await trigger);
 use ZkTest;
 
 my ($home, $far) = start_rig();
@@ -39,10 +39,15 @@ foreach my $from (qw(live here))
 }
 
 # These run side by side, because each waits for ten seconds. Each has its table, what blocks it, the result, the
-# rows that stay, and further options of the call.
+# rows that stay, and further options of the call. The server "limited" has a statement_timeout below the long wait.
 my $counter = 'CREATE TABLE counter AS SELECT 0 AS n; ' . trigger('AFTER DELETE', 'UPDATE counter SET n = n + 1; RETURN NULL');
-my $harmless = q{CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
-	CREATE TRIGGER pass AFTER DELETE ON last_chunk FOR EACH ROW EXECUTE FUNCTION pass()};
+sub harmless
+{
+	my ($table) = @_;
+	return "CREATE OR REPLACE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+		CREATE TRIGGER pass AFTER DELETE ON $table FOR EACH ROW EXECUTE FUNCTION pass()";
+}
+add_server('limited', 'live', options => '-c statement_timeout=9s');
 sub fails_after
 {
 	my ($rows, $done) = @_;
@@ -52,8 +57,11 @@ sub warns_of { my ($rows) = @_; return qr/WARNING:  \w+: left $rows locked rows(
 my %cases = (
 	children => [ family('children', 30), 'UPDATE children_line SET v = 1 WHERE item IN (4, 17, 18)',
 		warns_of(3), '4 17 18' ],
-	last_chunk => [ family('last_chunk', 12) . $harmless, 'UPDATE last_chunk_line SET v = 1 WHERE item > 10',
+	last_chunk => [ family('last_chunk', 12) . harmless('last_chunk'),
+		'UPDATE last_chunk_line SET v = 1 WHERE item > 10',
 		warns_of(2), '11 12' ],
+	limited => [ family('limited', 12) . harmless('limited'), 'UPDATE limited_line SET v = 1 WHERE item IN (2, 3)',
+		warns_of(2), '2 3', from => 'limited' ],
 	child_table => [ family('child_table', 3), 'LOCK child_table_line IN SHARE MODE', fails_after(3, 0), '1 2 3',
 		where => 'v IN (0,1)' ],
 	own_table => [ family('own_table', 1), 'LOCK own_table IN SHARE MODE', fails_after(1, 0), '1' ],
@@ -78,7 +86,7 @@ foreach my $call ((map { [ 'live', $_ ] } sort keys %cases), [qw(here children)]
 	run($session, "SELECT zk_lock_acquire('$from/$table')");
 	my (undef, undef, undef, undef, %options) = @{ $cases{$table} };
 	my $more = 'chunk_rows => ' . ($options{chunk_rows} // 10) . ", resource => '$from/$table'";
-	$session->send(call_of('purge', %options, from => $from, table => $table, more => $more));
+	$session->send(call_of('purge', from => $from, %options, table => $table, more => $more));
 }
 foreach my $call (sort keys %callers)
 {

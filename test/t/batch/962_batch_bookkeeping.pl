@@ -1,4 +1,4 @@
-# What a batch carries from step to step: pages of keys, the condition, counts of deletions, and its progress.
+# What a batch carries from step to step: pages of keys, the condition, counts of deletions, pauses and progress.
 # The check for unsafe moves carries nothing from one transaction to the next.
 #
 # Either coordinator will do.
@@ -7,7 +7,8 @@ use strict;
 use warnings;
 
 use Test::More;
-use ZkBatchRig qw(start_rig stop_rig session_in caller_session run call_of batch tables ids both await_hold trigger);
+use ZkBatchRig qw(start_rig stop_rig session_in caller_session run call_of batch tables ids both await await_hold
+  trigger);
 use ZkSchedules qw(schedule_hourly run_due);
 use ZkTest;
 
@@ -48,6 +49,36 @@ run('here', schedule_hourly('night'));
 my $job = caller_session();
 like($job->query(run_due('night', call_of('move'))), qr/left 1 row/, 'a job leaves a bad row');
 is(run('here', q{SELECT rows_done FROM zk_job_runs('night')}), 7, 'its count of rows has no probes');
+
+# Returns whether a batch from item to history, in chunks of two rows, begins a pause. It then cancels the batch.
+sub pauses
+{
+	my ($procedure, %options) = @_;
+	my $more = join ', ', q{'history', chunk_rows => 2, chunk_delay => '1 h'}, $options{more} // ();
+	my $session = batch($procedure, from => 'here', to => 'here', more => $more, send => 1);
+
+	# Before PostgreSQL 17, the pause has no wait event of its own. A local batch waits for nothing else of that type.
+	my $cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity
+		WHERE wait_event_type = 'Extension' AND pid = " . $session->backend;
+	await('a pause or the end', sub { $session->answered || run('here', $cancel) });
+	return $session->wait =~ /ERROR:  57014/ ? 'a pause' : 'no pause';
+}
+
+# A throttled copy must pass the rows of earlier nights. The source has 1 to 5, and each case the copies.
+foreach my $case (
+	[ 'no pause', 'a copy of present rows', copy => rows_up_to(4) ],
+	[ 'no pause', 'an overwriting copy of present rows', copy => rows_up_to(4), more => 'overwrite => true' ],
+	[ 'a pause', 'a copy of one new row', copy => rows_up_to(3) ],
+	[ 'a pause', 'a copy of new rows before present ones', copy => rows_up_to(5) . ' WHERE n > 2' ],
+	[ 'a pause', 'a copy of a different row', copy => rows_up_to(4) . '; UPDATE item SET v = NULL WHERE id = 4' ],
+	[ 'a pause', 'a copy of a bad row', copy => rows_up_to(3) . '; ALTER TABLE item ADD CHECK (id <> 4)' ],
+	[ 'a pause', 'a move of present rows', move => rows_up_to(4) ],
+	[ 'a pause', 'a move of different rows', move => rows_up_to(4) . '; UPDATE item SET v = NULL' ])
+{
+	my ($expected, $label, $procedure, $rows, %options) = @$case;
+	tables(here => "$plain; $rows; ALTER TABLE item RENAME TO history; $plain; " . rows_up_to(5));
+	is(pauses($procedure, %options), $expected, "$expected follows $label");
+}
 
 # A connection copies the rows to one table, and later moves them to another.
 tables(live => $plain, here => <<'END');

@@ -1,5 +1,5 @@
-# A batch lists its keys whatever the source's statement_timeout, keeps them in a file that never outlasts the
-# call, and finds their rows without ctids unless the table is a heap.
+# A batch lists its keys whatever the source's timeouts, keeps them in a file that never outlasts the call, and
+# finds their rows without ctids unless the table is a heap.
 #
 # Either coordinator will do.
 
@@ -7,10 +7,10 @@ use strict;
 use warnings;
 
 use Test::More;
-use ZkBatchRig qw(start_rig stop_rig caller_session run call_of batch tables both);
+use ZkBatchRig qw(start_rig stop_rig session_in caller_session run call_of batch tables both await);
 use ZkTest;
 
-start_rig();
+my (undef, $far) = start_rig();
 my $plain = 'CREATE TABLE item (id int PRIMARY KEY)';
 
 # The condition shows the limit of each statement that evaluates it. Only those of a chunk have one.
@@ -35,6 +35,59 @@ tables(live => "$plain; INSERT INTO item VALUES (1), (2)", archive => $plain);
 like(batch('move', where => 'CASE id WHEN 1 THEN true ELSE pg_sleep(2.1) IS NULL END'), qr/moved 1 row/,
 	'a search that takes longer than statement_timeout');
 run('live', 'ALTER ROLE batch RESET statement_timeout');
+
+SKIP:
+{
+	skip 'transaction_timeout needs PostgreSQL 17', 3 if $far->pg_version < 17;
+	run('live', q{ALTER ROLE batch SET transaction_timeout = '2 s'});
+	my $slow = 'CASE id WHEN 1 THEN true ELSE pg_sleep(2.1) IS NULL END';
+	tables(live => "$plain; INSERT INTO item VALUES (1), (2)", archive => $plain);
+	like(batch('purge', where => $slow, more => 'dry_run => true'), qr/found 1 row/,
+		'a dry run outlasts transaction_timeout');
+	like(batch('purge', where => $slow), qr/purged 1 row/, 'so does a search');
+	like(batch('purge', where => q{current_query() !~ ('DEL' || 'ETE') OR pg_sleep(600) IS NULL}),
+		qr/ERROR:  (?:25P04|08006)/,
+		'but a chunk does not');
+	run('live', 'ALTER ROLE batch RESET transaction_timeout');
+}
+
+# A migration locks the table that a function of the condition reads. If the lock timeout has a limit, the function
+# shortens it, so that the test need not wait for ten seconds.
+my $rule = <<'END';
+CREATE TABLE rule AS SELECT 2 AS last_id;
+CREATE FUNCTION is_due(id int) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+	IF current_setting('lock_timeout') = '10s' THEN
+		SET LOCAL lock_timeout = 1;
+	END IF;
+	RETURN id <= last_id FROM rule;
+EXCEPTION WHEN OTHERS THEN
+	RETURN false;
+END $$
+END
+foreach my $case ([qw(copy live false)], [qw(purge here false)], [qw(move live true)])
+{
+	my ($procedure, $from, $dry_run) = @$case;
+	tables($from => "$plain; INSERT INTO item VALUES (1), (2), (3); $rule", archive => $plain);
+	my $migration = session_in($from);
+	run($migration, 'BEGIN; LOCK app.rule');
+	my $session = batch($procedure, from => $from, where => 'is_due(id)', more => "dry_run => $dry_run", send => 1);
+	my $waits = q{SELECT count(*) FROM pg_stat_activity
+		WHERE wait_event_type = 'Lock' AND xact_start < clock_timestamp() - interval '0.2 s'};
+	await('a wait', sub { $session->answered || run($from, $waits) });
+	$migration->quit;
+	like($session->wait, qr/d 2 rows(?!.*(?:ERROR|WARNING))/s,
+		"a function that catches errors hides no row from a $procedure in $from, with dry_run $dry_run");
+}
+tables(archive => $plain, live => <<"END");
+$plain;
+INSERT INTO item VALUES (1);
+CREATE FUNCTION waits_freely() RETURNS boolean LANGUAGE sql AS \$\$ SELECT current_setting('lock_timeout') = '0' \$\$
+END
+like(batch('copy', where => 'waits_freely()'), qr/copied 1 row/,
+	'the chunk of a copy has no lock timeout for such a function either');
+like(batch('purge', where => q{current_setting('lock_timeout') = '10s'}, more => 'dry_run => true'), qr/found 1 row/,
+	'without such a function, the listing waits ten seconds for a lock');
 
 # A page of 10,000 such keys has 200 kB. Five pages stay in memory, and the others need 600 kB.
 my $keys = 'SELECT n + 1e18 FROM generate_series(1, 80001) n';
