@@ -17,7 +17,7 @@ use Time::HiRes qw(sleep time);
 use BenchDelay;
 use BenchServer;
 
-our @EXPORT_OK = qw(start_sides stop_sides start_home measure_batch peak_memory);
+our @EXPORT_OK = qw(start_sides stop_sides start_home measure_batch measure_orders peak_memory);
 
 my $quiet = 'client_min_messages = warning';
 my $old = q{at < now() - interval '30 days'};
@@ -120,23 +120,37 @@ END
 	return "CALL zk_batch_@{[ $work eq 'move' ? 'move' : 'copy' ]}('item', \$\$$old\$\$, 'live_$way', 'archive_$way', resource => 'batch')";
 }
 
-# Runs a statement in a new session, and returns its seconds.
+# Runs statements in a new session, and returns their seconds and the peak of its backend's resident memory in MB.
 sub timed
 {
-	my ($server, $statement) = @_;
+	my ($server, @statements) = @_;
 	my $session = $server->session;
-	my $locks = $statement =~ /^CALL/;
+	my $pid = $session->query('SELECT pg_backend_pid()');
+	my $locks = $statements[0] =~ /^CALL/;
 	$session->query(q{SELECT zk_lock_acquire('batch')}) if $locks;
 	my $start = time;
-	$session->query($statement);
+	$session->query($_) foreach @statements;
 	my $seconds = time - $start;
+	my ($peak) = BenchServer::slurp("/proc/$pid/status") =~ /^VmHWM:\s*(\d+)/m;
 	$session->query('SELECT zk_lock_release_all()') if $locks;
 	$session->close;
-	return $seconds;
+	return ($seconds, $peak / 1024);
+}
+
+# Runs statements on $server that process this many rows, and returns the figures of measure_batch().
+sub cost_of
+{
+	my ($home, $rows, $server, @statements) = @_;
+	my @before = map { cpu_of($_) } $archive, $live, $home;
+	my ($seconds, $memory) = timed($server, @statements);
+	my @cpu = map { cpu_of($_) - shift @before } $archive, $live, $home;
+	return { seconds => $seconds, memory => $memory, us => 1e6 * $seconds / $rows, cpu => 1e6 * sum(@cpu) / $rows,
+		cpu_destination => 1e6 * $cpu[0] / $rows };
 }
 
 # measure_batch($home, $work, $rows, %options): returns the seconds, and for each row the microseconds of elapsed time,
-# of all processor time, and of the destination's. The options are "shape" and "way". $work is one of these:
+# of all processor time, and of the destination's. "memory" is the peak of the calling backend, in MB. The options are
+# "shape" and "way". $work is one of these:
 #
 #	move, copy, purge	the procedure
 #	again				a copy for which the destination lacks one row in a thousand
@@ -152,14 +166,54 @@ sub measure_batch
 		timed($home, 'INSERT INTO archive_near.item SELECT * FROM live_near.item WHERE id % 1000 <> 0');
 		$archive->query('VACUUM ANALYZE item; CHECKPOINT');
 	}
-	my @before = map { cpu_of($_) } $archive, $live, $home;
-	my $seconds = timed($work eq 'loop' ? $live : $home, $statement);
-	my @cpu = map { cpu_of($_) - shift @before } $archive, $live, $home;
+	my $cost = cost_of($home, $rows, $work eq 'loop' ? $live : $home, $statement);
 
 	my $counts = join ' ', map { $_->query("SELECT count(*) FROM item WHERE $old") } $live, $archive;
 	my $expected = join ' ', $work =~ /copy|again/ ? $rows : 0, $work =~ /purge|loop/ ? 0 : $rows;
 	die "$work has left $counts rows instead of $expected" if $counts ne $expected;
-	return { seconds => $seconds, us => 1e6 * $seconds / $rows, cpu => 1e6 * sum(@cpu) / $rows, cpu_destination => 1e6 * $cpu[0] / $rows };
+	return $cost;
+}
+
+# Creates orders, their lines and their payments on both servers, and fills the source with old ones.
+sub fill_orders
+{
+	my ($orders) = @_;
+	$_->query(<<'END') foreach $live, $archive;
+DROP TABLE IF EXISTS orders, order_line, payment;
+CREATE TABLE orders (id bigint PRIMARY KEY, total numeric, at timestamptz);
+CREATE TABLE order_line (id bigint PRIMARY KEY, order_id bigint REFERENCES orders, price numeric);
+CREATE TABLE payment (id bigint PRIMARY KEY, order_id bigint REFERENCES orders, amount numeric);
+CREATE INDEX ON order_line (order_id);
+CREATE INDEX ON payment (order_id)
+END
+	$live->query(<<"END");
+INSERT INTO orders SELECT n, 30, $aged FROM generate_series(1, $orders) n;
+INSERT INTO order_line SELECT 3 * n + k, n, 10 FROM generate_series(1, $orders) n, generate_series(0, 2) k;
+INSERT INTO payment SELECT n, n, 30 FROM generate_series(1, $orders) n
+END
+	$live->query('VACUUM ANALYZE orders, order_line, payment');
+	$_->query('CHECKPOINT') foreach $live, $archive;
+	return;
+}
+
+# measure_orders($home, $way, $orders): moves orders with three lines and a payment each. Returns what measure_batch()
+# does, for a row of any table. $way is "together" for one call, or "separate" for a copy of the orders and three moves.
+sub measure_orders
+{
+	my ($home, $way, $orders) = @_;
+	my $sides = q{'live_near', 'archive_near', resource => 'batch'};
+	my $of_old = "order_id IN (SELECT id FROM orders WHERE $old)";
+	my @calls = ("CALL zk_batch_move_with_children('orders', \$\$$old\$\$, $sides, children => '{order_line, payment}')");
+	@calls = map { "CALL zk_batch_$_->[0]('$_->[1]', \$\$$_->[2]\$\$, $sides)" }
+	  [ copy => orders => $old ], [ move => order_line => $of_old ], [ move => payment => $of_old ], [ move => orders => $old ]
+	  if $way eq 'separate';
+
+	fill_orders($orders);
+	my $cost = cost_of($home, 5 * $orders, $home, @calls);
+	my $count = 'SELECT count(*) FROM (SELECT FROM orders UNION ALL SELECT FROM order_line UNION ALL SELECT FROM payment) r';
+	my $counts = join ' ', map { $_->query($count) } $live, $archive;
+	die "the move of $orders orders has left $counts rows" if $counts ne '0 ' . 5 * $orders;
+	return $cost;
 }
 
 # Returns the most private memory that one backend of the three servers has during a move of rows of 150 kB, in MB.

@@ -5,12 +5,33 @@
 use strict;
 use warnings;
 
-use BenchBatch qw(start_sides stop_sides start_home measure_batch peak_memory);
+use BenchBatch qw(start_sides stop_sides start_home measure_batch measure_orders peak_memory);
 use BenchMeasure;
 use BenchPage;
 use BenchRuns;
 
-use constant ROWS => 50_000;
+use constant { ROWS => 50_000, ORDERS => 5000 };
+
+# Measures zk_batch_move_with_children beside the separate calls, and with ten times the orders.
+sub measure_children
+{
+	my ($home, $heading) = @_;
+	stage('batch', 'orders with children');
+	my $r = take_turns($runs, map { my $way = $_; ($way => sub { return measure_orders($home, $way, ORDERS) }) } qw(together separate));
+	tell_users($heading, 'Move orders with three lines and a payment: CPU time for a row', us($r->{together}{cpu}),
+		'separate calls: ' . us($r->{separate}{cpu}), [ ratios($r, 'together', 'separate', 'cpu') ]);
+	return unless $full;
+
+	$r = take_turns($runs, large => sub { return measure_orders($home, 'together', 10 * ORDERS) },
+		small => sub { return measure_orders($home, 'together', ORDERS) });
+	foreach my $case ([ cpu => 'the CPU time for a row', 'µs' ], [ memory => "the peak memory of the job's backend", 'MB' ])
+	{
+		my ($field, $name, $unit) = @$case;
+		figure("`zk_batch_move_with_children`: $name with 50,000 orders, compared with 5,000",
+			sprintf("%.1f $unit, a tenth %.1f $unit", $r->{large}{$field}, $r->{small}{$field}), [ ratios($r, 'large', 'small', $field) ]);
+	}
+	return;
+}
 
 sub section_batch
 {
@@ -48,6 +69,7 @@ sub section_batch
 	$r = $pair->(qw(purge loop), 4 * ROWS);
 	tell_users($heading, 'Purge a row: CPU time', us($r->{purge}{cpu}),
 		'a loop of `DELETE`: ' . us($r->{loop}{cpu}), [ ratios($r, 'purge', 'loop', 'cpu') ]);
+	measure_children($home, $heading);
 
 	foreach my $shape ($full ? qw(guide random) : ())
 	{
@@ -60,6 +82,7 @@ sub section_batch
 	explain($heading, 'A short row has a `bigint` key, a number and a timestamp. An event has ten columns and two '
 			. 'indexes. The source and the destination are two other servers. The unsafe statement is one `DELETE` and '
 			. '`INSERT` through postgres_fdw, with a `batch_size` of 100. The loop deletes 1,000 rows at a time. '
+			. 'The separate calls copy 5,000 orders, and then move their lines, their payments and the orders. '
 			. sprintf('With rows of 150 kB, no backend had more than %.0f MB of private memory.', peak_memory($home)));
 	$home->stop;
 	stop_sides();
