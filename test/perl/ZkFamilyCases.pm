@@ -232,7 +232,9 @@ my %flaws = (
 	},
 	'a trigger adds a child' => sub {
 		my ($table, $row, $child) = @_;
-		return if !$child;
+
+		# Under SET NULL, the move does not notice this child. 974_family_tables checks that limit.
+		return if !$child || $child->{action} eq 'SET NULL';
 		return row_trigger("BEFORE DELETE ON $table->{name}", for_row($row, insertion($child, [ NEW_ROW + 1, $row ]))),
 			'';
 	},
