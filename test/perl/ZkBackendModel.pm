@@ -505,14 +505,14 @@ sub do_mark
 
 sub only_reads { my ($self, $name) = @_; return join(' ', $self->held_modes($name)) eq 'read'; }
 
-# A token passes if it is at least the mark, and then becomes the mark.
+# A token passes if it is at least the mark, and then becomes the mark. A stale one writes nothing.
 sub present
 {
 	my ($self, $name, $token) = @_;
 	my $transaction = $self->{transaction};
 	$transaction->{fenced}{$name} = 1;
-	$transaction->{written} = 1;
 	fail('ZK002') if $token < ($self->mark($name) // 0);
+	$transaction->{written} = 1;
 	$transaction->{levels}[-1]{marks}{$name} = $token;
 	return;
 }
