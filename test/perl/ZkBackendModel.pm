@@ -307,12 +307,14 @@ sub forget_ended_grants
 	return;
 }
 
-# By default, a loss or a lapse ends a connection that is idle in a transaction that has written.
+# By default, a loss or a lapse ends a connection that is idle in a transaction that has written. That also
+# happens after the release of the lost lock, if the transaction has noticed the loss and keeps a lock.
 sub terminate_if_in_the_way
 {
 	my ($self) = @_;
 	my $transaction = $self->{transaction};
-	return unless $self->{idle_loss} eq 'terminate' && $transaction && $transaction->{written} && $self->broken_dependencies;
+	return unless $self->{idle_loss} eq 'terminate' && $transaction && $transaction->{written};
+	return unless $self->broken_dependencies || $transaction->{doomed} && any { $self->has_grant($_) } @NAMES;
 	$self->report('FATAL ZK001');
 	@$_{qw(holds old)} = ({}, {}) foreach values %{ $self->{locks} };
 	$self->end_transaction;
@@ -376,7 +378,8 @@ sub do_acquire
 	foreach my $name (@$names)
 	{
 		my $lock = $self->{locks}{$name};
-		$transaction->{depends} = 1 if $self->needs_request($name) || $step->{level} eq 'transaction';
+		my $is_new_mode = !any { $_ eq $mode } $self->granted_modes($name);
+		$transaction->{depends} = 1 if $self->needs_request($name) || $is_new_mode || $step->{level} eq 'transaction';
 		$lock->{token} = ++$lock->{grants} if $self->needs_request($name);
 		remove_hold($lock->{kept}, $mode) if $lock->{kept}{permit};
 		$lock->{told} = 0;
