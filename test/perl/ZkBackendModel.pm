@@ -739,7 +739,7 @@ sub result_of
 	return $self->$method($step);
 }
 
-# Run a statement of the client or of a block, and report its result.
+# Run a statement of the client or of a block, and report its result. In a block, a lock call is a query too.
 sub perform
 {
 	my ($self, $step) = @_;
@@ -748,7 +748,7 @@ sub perform
 		delete $self->{transaction}{uncovered};
 		$self->notice_losses;
 	}
-	$self->start_query if $is_query{ $step->{kind} };
+	$self->start_query if $is_query{ $step->{kind} } || $self->{in_block};
 	my $result = $self->result_of($step);
 	$self->report("$step->{number}: $result");
 	return;
