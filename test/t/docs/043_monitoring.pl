@@ -113,9 +113,19 @@ cmp_ok(scalar keys %used, '>', 5, 'the alerts use metrics');
 is(join(' ', grep { !$metric{$_} } sort keys %used), '', 'postgres_exporter.yml has them all');
 SKIP:
 {
-	my $promtool = promtool() or skip 'no promtool, and no package prometheus that has it', 2;
+	my $promtool = promtool() or skip 'no promtool, and no package prometheus that has it', 3;
 	is(system($promtool, qw(check rules), "$doc/examples/prometheus-rules.yml"), 0, 'promtool takes the alerts');
 	is(system($promtool, qw(test rules), "$doc/../test/harness/alerts.yml"), 0, 'they go off when they should, and not otherwise');
+
+	# A scrape can end between the evaluation of two rules. An alert then reads new metrics and an old recorded
+	# series. That happens in each evaluation if the recording rules come last.
+	my $directory = PostgreSQL::Test::Utils::tempdir();
+	my $record = qr/^ {6}- record: .*\n(?: {8}.*\n)+/m;
+	my ($outage) = slurp_file("$doc/../test/harness/alerts.yml") =~ /^(  - name: an outage of the coordinator .*\n(?:    .*\n)+)/m
+	  or die 'alerts.yml has no outage';
+	append_to_file("$directory/rules.yml", join '', $rules =~ s/$record//gr, $rules =~ /$record/g);
+	append_to_file("$directory/outage.yml", "rule_files: [rules.yml]\nevaluation_interval: 1m\ntests:\n$outage");
+	is(system($promtool, qw(test rules), "$directory/outage.yml"), 0, 'an outage that begins between two rules ends no alert');
 }
 
 $_->quit foreach $holder, $waiter, $idle;
