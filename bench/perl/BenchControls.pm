@@ -70,7 +70,7 @@ sub variation
 {
 	return if !@work;
 	my $factor = sprintf '%.1f', max(@work) / min(@work);
-	return ("the speed of the processors varied by a factor of $factor, and so can times and rates",
+	return ($factor > 1 ? "the speed of the processors varied by a factor of $factor, and so can times and rates" : (),
 		@disturbed ? 'other work ran before these sections: ' . join(', ', @disturbed) : ());
 }
 

@@ -11,7 +11,9 @@ use lib 'bench/perl';
 use BenchControls qw(note_echo note_work noise variation);
 
 note_echo(2000, 2080);
-note_work('any', $_, 1.02 * $_) foreach 0.207, 0.485, 0.3;
+note_work('first', 0.207, 0.211);
+is_deeply([ variation() ], [], 'one measurement shows no variation');
+note_work('any', $_, 1.02 * $_) foreach 0.485, 0.3;
 is_deeply([ noise() ], [], 'the varying speed of a processor is no noise');
 like((variation())[0], qr/factor of 2\.3/, 'but the page reports it');
 note_work('tls', 0.2, 0.3);
