@@ -23,8 +23,6 @@ my $locks;
 # Hold as many locks as the members can now write in 3 s. The old lease lasts for 10 s.
 sub hold_locks
 {
-	$session->query('SELECT zk_lock_release_all()', 300);
-	nodes_left($etcd, $PostgreSQL::Test::Utils::timeout_default) == 0 or die 'keys are left';
 	my $since = time;
 	foreach my $n (1 .. 20)
 	{
@@ -95,6 +93,8 @@ foreach my $changes (1, 2)
 		last if check_move($changes, $attempt < SURVIVAL_ATTEMPTS);
 		diag 'the lease ran short, so the change is repeated';
 		wait_for_lease($node);
+		$session->query('SELECT zk_lock_release_all()', 300);
+		nodes_left($etcd, $PostgreSQL::Test::Utils::timeout_default) == 0 or die 'keys are left';
 		hold_locks();
 	}
 }
