@@ -59,6 +59,9 @@ use constant SURVIVAL_ATTEMPTS => 8;
 my $uuid = qr/[0-9a-f]{8}-(?:[0-9a-f]{4}-){3}[0-9a-f]{12}/;
 my $contender = on_etcd() ? qr/^[0-9a-f]{16}-[0-9a-f]+$/ : qr/^_c_$uuid-(?:lock-|__READ__|__WRIT__)\d{10}$/;
 
+# A permit of a semaphore, in its directory "leases".
+my $permit = on_etcd() ? $contender : qr/^_c_$uuid-lease-\d{10}$/;
+
 # The coordinator's name, as messages have it.
 our $coordinator = on_etcd() ? 'etcd' : 'ZooKeeper';
 
@@ -337,7 +340,8 @@ sub contenders
 {
 	my ($zk, $lock) = @_;
 	my @nodes = $zk->ls(lock_directory($lock));
-	my @foreign = grep { $_ !~ $contender && !$held{$_} } @nodes;
+	my $ours = $lock =~ m{/leases$} ? $permit : $contender;
+	my @foreign = grep { $_ !~ $ours && !$held{$_} } @nodes;
 	croak "in the directory of $lock: @foreign" if @foreign;
 	return @nodes;
 }
