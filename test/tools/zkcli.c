@@ -296,6 +296,7 @@ create(zhandle_t *zh, const char *path, const char *data, const char *flags,
 {
 	bool		ephemeral = strchr(flags, 'e') != NULL;
 	bool		sequential = strchr(flags, 's') != NULL;
+	bool		with_parents = strchr(flags, 'p') != NULL;
 	int			mode = 0;
 	int			rc = ZOK;
 
@@ -311,11 +312,18 @@ create(zhandle_t *zh, const char *path, const char *data, const char *flags,
 		mode |= ZOO_EPHEMERAL;
 	if (sequential)
 		mode |= ZOO_SEQUENCE;
-	if (strchr(flags, 'p') != NULL)
-		rc = make_parents(zh, path);
-	if (rc == ZOK)
-		rc = zoo_create2(zh, path, data, (int) strlen(data), &ZOO_OPEN_ACL_UNSAFE,
-						 mode, made, madelen, stat);
+
+	/* ZooKeeper can remove an empty container between these requests. */
+	for (int attempt = 0; attempt < 100; attempt++)
+	{
+		if (with_parents)
+			rc = make_parents(zh, path);
+		if (rc == ZOK)
+			rc = zoo_create2(zh, path, data, (int) strlen(data), &ZOO_OPEN_ACL_UNSAFE,
+							 mode, made, madelen, stat);
+		if (rc != ZNONODE || !with_parents)
+			break;
+	}
 	return rc;
 }
 
