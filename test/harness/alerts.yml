@@ -142,6 +142,27 @@ tests:
         exp_samples: [{labels: '{alertname="ZklockJobStopped", name="archive"}', value: 1}]
       - {expr: 'count(ALERTS)', eval_time: 35m, exp_samples: []}
 
+  # Server a restarts at 10m, and its exporter caches an empty result. Server b stops at 11m.
+  - name: a stopped job while the servers restart in turn
+    interval: 1m
+    input_series:
+      - {series: 'zklock_job_info{name="archive", instance="a"}', values: '1x9 stale 1x20'}
+      - {series: 'zklock_job_info{name="archive", instance="b"}', values: '1x10 stale'}
+      - {series: 'zklock_job_run_stops{name="archive", instance="a"}', values: '3x9 stale _x5 3x15'}
+      - {series: 'zklock_job_run_stops{name="archive", instance="b"}', values: '3x10 stale'}
+      # One job is removed, and another is scheduled again without its history.
+      - {series: 'zklock_job_info{name="removed"}', values: '1x10 stale'}
+      - {series: 'zklock_job_run_stops{name="removed"}', values: '3x10 stale'}
+      - {series: 'zklock_job_info{name="renewed"}', values: '1x30'}
+      - {series: 'zklock_job_run_stops{name="renewed"}', values: '3x10 stale'}
+    promql_expr_test:
+      - expr: count by (name) (ALERTS{alertname="ZklockJobStopped"})
+        eval_time: 15m
+        exp_samples: [{labels: '{name="archive"}', value: 1}, {labels: '{name="renewed"}', value: 1}]
+      - expr: count by (name) (ALERTS{alertname="ZklockJobStopped"})
+        eval_time: 18m
+        exp_samples: [{labels: '{name="archive"}', value: 1}]
+
   # Each job fails at 10m. The exporter writes NaN for a retry delay that does not apply, which -1 stands for here.
   - name: a single failure that the retry repairs
     interval: 1m
