@@ -13,6 +13,10 @@ use ZkTest;
 
 plan skip_all => 'an instrumented server is a wrapper' if instrumented();
 
+# The gate takes the oldest release, whose update runs every script, and the newest.
+my @releases = @ZkRelease::RELEASES;
+@releases = @releases[ 0, -1 ] if $ENV{ZKLOCK_SAMPLE_RELEASES};
+
 my $installation = ZkRelease->new->install_current;
 my $zk = coordinator(tick => 500)->start;
 my $node = $installation->node('a');
@@ -104,7 +108,7 @@ sub check_program
 	return;
 }
 
-foreach my $release (@ZkRelease::RELEASES)
+foreach my $release (@releases)
 {
 	my $early = $release eq 'fef9331';
 
@@ -249,7 +253,7 @@ $node->stop;
 # A server that only fences.
 $node = $installation->node('ledger');
 $node->start;
-foreach my $release (@ZkRelease::RELEASES)
+foreach my $release (@releases)
 {
 	sql($node, qq{CREATE DATABASE "$release"});
 	$installation->create_extension($node, $release, $release);
