@@ -33,6 +33,7 @@ PGDLLEXPORT void _PG_init(void);
 ZKL_SQL_FUNCTION(zkl_library_1_4);
 ZKL_SQL_FUNCTION(zkl_library_1_5);
 ZKL_SQL_FUNCTION(zkl_library_1_9);
+ZKL_SQL_FUNCTION(zkl_library_1_11);
 
 /* Never called. Each update script looks its symbol up, so that it fails with an older library. */
 Datum
@@ -49,6 +50,12 @@ zkl_library_1_5(PG_FUNCTION_ARGS)
 
 Datum
 zkl_library_1_9(PG_FUNCTION_ARGS)
+{
+	PG_RETURN_VOID();
+}
+
+Datum
+zkl_library_1_11(PG_FUNCTION_ARGS)
 {
 	PG_RETURN_VOID();
 }
