@@ -3,12 +3,12 @@
 # builds.sh - keep the products of make from one run of test/run to the next.
 #
 # Each run builds in its own copy of the checkout. After a successful build it packs the products into
-# an archive, with the fingerprint of the build and the checksums of the C files. The next run unpacks
-# the archive if its own fingerprint is the same, and make compiles the C files that differ. The
-# modification times in the checkout play no part.
+# an archive, with the fingerprint of the build and the checksums of the C files and headers. The next run
+# unpacks the archive if its own fingerprint is the same, and make rebuilds what depends on the files that
+# differ. The modification times in the checkout play no part.
 #
 # The fingerprint covers all other inputs: the commands of a complete build, and with them the flags
-# and the list of files; the compilers; the project's headers; and the system's headers.
+# and the list of files; the compilers; the names of the project's headers; and the system's headers.
 #
 # The archives are in test/build/kept. They are replaced by renaming, so concurrent runs need no lock.
 #
@@ -26,7 +26,7 @@ zkl_fingerprint() {
 	commands=$(make -s --dry-run --always-make "$@" 2>&1) || return
 	{
 		printf '%s\n' "$commands"
-		find src test -name '*.h' -print0 | sort -z | xargs -0 sha256sum
+		find src test -name '*.h' | sort
 		while read -r compiler; do
 			"$compiler" --version
 			searched+=$("$compiler" -E -v -x c /dev/null 2>&1 | sed -n 's,^ \(/[^ ]*\)$,\1,p')$'\n'
@@ -43,7 +43,7 @@ zkl_restore_build() {
 	shift
 	[ -d "$ZKLOCK_WORK/kept" ] || return 0
 	zkl_fingerprint "$@" >"$stamp.fingerprint" || return 0
-	find src test -name '*.c' -print0 | xargs -0 sha256sum | sort >"$stamp.sources"
+	find src test -name '*.[ch]' -print0 | xargs -0 sha256sum | sort >"$stamp.sources"
 	tar -xOf "$archive" "$stamp.fingerprint" 2>/dev/null | cmp -s - "$stamp.fingerprint" || return 0
 	tar -xOf "$archive" "$stamp.sources" >"$stamp.before" 2>/dev/null || return 0
 

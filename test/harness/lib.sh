@@ -298,7 +298,7 @@ zkl_cache_initdb() {
 # was built in it.
 zkl_copy_tree() {
 	mkdir -p "$2"
-	tar -C "$1" --exclude=./.git --exclude='*.o' --exclude='*.bc' --exclude='*.so' \
+	tar -C "$1" --exclude=./.git --exclude='*.o' --exclude='*.bc' --exclude='*.so' --exclude='./src/*.d' \
 		--exclude=./test/build --exclude='./test/*/build' --exclude=./tmp_check \
 		--exclude=./zklock-run -cf - . | tar -C "$2" -xf -
 }
