@@ -40,6 +40,12 @@ extern bool zkl_any_reported;
 /* The client learns that the lock with this name (UTF-8) has lapsed or is lost. Allocates nothing. */
 extern void zkl_note_reported(const char *name);
 
+/*
+ * This hold is lost, forgotten or no longer backend-level, so it covers nothing. zkl_uncover() looks at the
+ * covered holds only after such a call for one of their names. Allocates nothing.
+ */
+extern void zkl_note_hold_ended(const ZklHold *hold);
+
 /* An acquire has succeeded, and has no holds yet. Drops or covers its superseded holds, which moves holds. */
 extern void zkl_replace_superseded(void);
 
