@@ -33,6 +33,7 @@
 #include "utils/timestamp.h"
 
 #include "backend/args.h"
+#include "backend/cover.h"
 #include "backend/functions.h"
 #include "backend/guard/guard.h"
 #include "backend/inquire.h"
@@ -274,7 +275,7 @@ hold_of(const Claim *claim)
 {
 	ZklHold    *hold = zkl_find_backend_hold(claim->name, ZKL_MODE_EXCLUSIVE);
 
-	return hold != NULL && hold->token == claim->token ? hold : NULL;
+	return hold != NULL && zkl_hold_has_token(hold, claim->token) ? hold : NULL;
 }
 
 static Claim *
@@ -293,7 +294,8 @@ forget_claims(const char *name)
 	int			kept = 0;
 
 	for (int i = 0; i < nclaims; i++)
-		if (strcmp(claims[i].name, name) != 0 && hold_of(&claims[i]) != NULL)
+		if (strcmp(claims[i].name, name) != 0 &&
+			(hold_of(&claims[i]) != NULL || zkl_is_covered(claims[i].name, claims[i].token)))
 			claims[kept++] = claims[i];
 	nclaims = kept;
 }
@@ -483,6 +485,7 @@ zkl_tick_claim(PG_FUNCTION_ARGS)
 
 			if (!zkl_guard_check_hold(hold))
 				zkl_guard_raise(hold);
+			hold->claim_token = claim->token;
 		}
 	}
 	PG_CATCH();
