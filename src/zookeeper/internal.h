@@ -526,6 +526,7 @@ extern bool zk_holder_send(Zk *zk, int slot, ZklTime now);
 extern void zk_holder_forget(Slot *slot);
 extern Asked *zk_asked_of(Zk *zk, const ZklOp *op, int place);
 extern void zk_asked_answer(Zk *zk, int place, int rc);
+extern bool zk_asked_send_barrier(Zk *zk, int place, ZklTime now);
 
 /* listing.c */
 extern bool zk_listing_send(Zk *zk, int place, ZklTime now);

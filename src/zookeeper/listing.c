@@ -183,7 +183,7 @@ zk_listing_send(Zk *zk, int place, ZklTime now)
 		return send_page(zk, place, kept, now);
 
 	/* Reads that follow a write are current on any server. */
-	if (question->note.kind != ZKL_NOTE_TICK && !zk_write_member(zk, zk_op(zk, NULL, -1, now), now))
+	if (question->note.kind != ZKL_NOTE_TICK && !zk_asked_send_barrier(zk, place, now))
 		return false;
 	return zk_sent(zk, zkl_send_list(listing_op(zk, on_directory, place, 0, now), path, false), now);
 }

@@ -95,7 +95,7 @@ send_read(Zk *zk, int place, ZklTime now)
 	if (question->note.kind != ZKL_NOTE_WAITS && !question->may_be_stale)
 	{
 		folder_path(zk, &question->note, path);
-		if (!zk_write_member(zk, zk_op(zk, NULL, -1, now), now) ||
+		if (!zk_asked_send_barrier(zk, place, now) ||
 			!zk_sent(zk, zkl_send_get(note_op(zk, place, on_folder, now), path, false), now))
 			return false;
 	}

@@ -240,6 +240,31 @@ on_reply(Zk *zk, ZklOp *op, ZklTime now)
 		zk_asked_answer(zk, op->place, op->rc);
 }
 
+/*
+ * Only the leader finds that a znode is missing or a quota is exceeded. It orders such a refusal like a write,
+ * so the reads behind it are current. After any other error, such as throttling, they can be stale.
+ */
+static void
+on_barrier(Zk *zk, ZklOp *op, ZklTime now)
+{
+	if (op->rc != ZKL_RC_OK && op->rc != ZKL_RC_NONODE && op->rc != ZKL_RC_QUOTAEXCEEDED)
+		on_reply(zk, op, now);
+}
+
+/*
+ * Sends a write that makes the following reads of this place's query current on any server. If the write does
+ * not have that effect, the query fails. Returns whether it was sent.
+ */
+bool
+zk_asked_send_barrier(Zk *zk, int place, ZklTime now)
+{
+	ZklOp	   *op = zk_op(zk, on_barrier, -1, now);
+
+	op->place = place;
+	op->turn = zk->asked[place].turn;
+	return zk_write_member(zk, op, now);
+}
+
 /* Take a contender of the list into the answer, unless that is full. */
 static void
 choose(ZklAnswer *answer, const char *name, const ZklContender *contender)

@@ -41,6 +41,8 @@
 #	NAME fail_reply OP ERROR	the server executes the next request of type OP, and the client is told
 #							ERROR instead (etcd only): nospace, as from 3.5.33, 3.6.14 and 3.7.1 on;
 #							timeout; or denied, which no etcd says of what it has executed
+#	NAME throttle OP		refuse all requests of type OP as an overloaded server does, until pass; the
+#							server does not execute them (ZooKeeper only)
 #	NAME learner			refuse all new calls but Status as a learner does from 3.6 on, until
 #							pass (etcd only)
 #	NAME delay MS			what comes from now on takes so long to get through, in each
@@ -106,6 +108,8 @@ use Time::HiRes qw(time);
 use constant {
 	BUFFER_MAX => 1 << 20,    # stop reading from one side when the other lags
 	XID_EVENT => -1,
+	RC_THROTTLED => -127,
+	OP_EXISTS => 3,
 	OP_PING => 11,
 	OP_AUTH => 100,
 	OP_SET_WATCHES => 101,
@@ -531,6 +535,14 @@ sub client_bytes
 			$conn->{lost_xid} = unpack 'l>', substr($frame, 4, 4);
 			$conn->{goes_on} = $mode eq 'swallow_reply';
 		}
+		if ($route->{mode} eq 'throttle' && counts($conn, $frame, $route->{op}))
+		{
+			# A read takes the request's place, so that the replies keep their order.
+			my $xid = unpack 'x4 l>', $frame;
+			$conn->{throttled}{$xid} = 1;
+			$frame = pack 'N/a*', pack('l> l> N/a* C', $xid, OP_EXISTS, '/', 0);
+			$route->{fired}++;
+		}
 		# its handshake: version, zxid, timeout, ZooKeeper session, password
 		if ($route->{forget} && !$conn->{greeted}[0] && !$conn->{unframed}
 			&& length $frame >= 48 && substr($frame, 20, 8) ne "\0" x 8)
@@ -572,6 +584,10 @@ sub server_bytes
 			$route->{fired}++;
 			reset_connection($conn);
 			return '';
+		}
+		if ($conn->{throttled} && delete $conn->{throttled}{ unpack 'x4 l>', $frame })
+		{
+			$frame = pack 'N/a*', substr($frame, 4, 12) . pack('l>', RC_THROTTLED);
 		}
 		# the answer to a handshake: version, timeout, ZooKeeper session, password
 		$route->{session} = sprintf '%016x %s', unpack 'x12 q> x4 H32', $frame
@@ -811,7 +827,7 @@ sub command
 	{
 		open_listener($route) or return "error $!" unless $route->{listener};
 	}
-	elsif ($verb =~ /^(?:pass|freeze|drop_replies|drop_events|only_handshakes|ignore_commands|lose_reply|lose_request|swallow_reply|swallow_request|freeze_at|hold_at)$/)
+	elsif ($verb =~ /^(?:pass|freeze|drop_replies|drop_events|only_handshakes|ignore_commands|lose_reply|lose_request|swallow_reply|swallow_request|freeze_at|hold_at|throttle)$/)
 	{
 		# half of a connection has nothing to say any more
 		reset_connection($_) foreach grep { !$_->{socket}[0] } @mine;
