@@ -75,11 +75,12 @@ main(void)
 		{"3.5.33 or later", "3.5.32", "3.5.33"},
 		{"3.6.14 or later", "3.6.13", "3.6.14"},
 		{"3.7.4 or later, with which zklock was not tested", "3.7.3", "3.6.14"},
-		{"two holders", "3.5.32", "3.5.33"},
-		{"two holders", "3.6.13", "3.6.14"},
+		{"two holders", "3.5.27", "3.5.28"},
+		{"two holders", "3.6.8", "3.6.9"},
 		{"For production", "3.4.45", "3.5.33"},
 		{"For production", "3.6.0", "3.6.14"},
 	};
+	static const char *const open_watches[] = {"3.5.28", "3.5.32", "3.6.9", "3.6.13"};
 	static const char *const linear[] = {"3.3.27", "3.4.23", "3.4.43", "3.5.29", "3.6.10"};
 	static const char *const quadratic[] = {"", "3.7.0", "3.4.44", "3.5.30", "3.6.11"};
 
@@ -95,6 +96,13 @@ main(void)
 	{
 		CHECK(strstr(zkl_etcd_version_hint(fixes[i].last), fixes[i].fault) != NULL, "%s: %s", fixes[i].last, fixes[i].fault);
 		CHECK(strstr(zkl_etcd_version_hint(fixes[i].fixed), fixes[i].fault) == NULL, "%s: not %s", fixes[i].fixed, fixes[i].fault);
+	}
+	for (size_t i = 0; i < sizeof(open_watches) / sizeof(open_watches[0]); i++)
+	{
+		const char *advice = zkl_etcd_version_advice(open_watches[i]);
+
+		CHECK(strstr(advice, "can watch") != NULL, "%s: the reason is the flaw in watches", open_watches[i]);
+		CHECK(strstr(advice, "two holders") == NULL, "%s: and not divergence", open_watches[i]);
 	}
 	for (size_t i = 0; i < sizeof(linear) / sizeof(linear[0]); i++)
 	{
