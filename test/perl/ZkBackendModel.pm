@@ -111,11 +111,16 @@ sub is_lost
 sub lost_names { my ($self) = @_; return grep { $self->is_lost($_) } @NAMES; }
 
 # A lock that is lost or has lapsed is uncertain.
-sub is_uncertain { my ($self, $name) = @_; return $self->is_lost($name) || $self->{lapsed} && $self->has_grant($name); }
+sub is_uncertain
+{
+	my ($self, $name) = @_;
+	return $self->is_lost($name) || $self->has_met_lapse && $self->has_grant($name);
+}
+
 sub uncertain_names { my ($self) = @_; return grep { $self->is_uncertain($_) } @NAMES; }
 
 # For a transaction that depends on its locks, a lapse lasts until the transaction ends.
-sub has_met_lapse { my ($self) = @_; return $self->{lapsed} || $self->{transaction}{lapsed}; }
+sub has_met_lapse { my ($self) = @_; return $self->{lapsed} || $self->{transaction} && $self->{transaction}{lapsed}; }
 
 sub free_permits
 {

@@ -71,13 +71,16 @@ sub new
 sub taken { my ($self) = @_; return @{ $self->{taken} }; }
 sub failure { my ($self) = @_; return join '', map { "$_\n" } @{ $self->{failures} }; }
 
+# The number of the step after which the run first differed from the model, if it did.
+sub failed_step { my ($self) = @_; return $self->{failed_step}; }
+
 # Has a row committed against the invariant?
 sub harmful { my ($self) = @_; return $self->{harmful}; }
 
 sub model { my ($self) = @_; return $self->{models}[0]; }
 
 # Return a copy without the connections, for another process.
-sub summary { my ($self) = @_; return bless { %$self{qw(taken failures harmful)} }, ref $self; }
+sub summary { my ($self) = @_; return bless { %$self{qw(taken failures failed_step harmful)} }, ref $self; }
 
 # Did a request end because the coordinator answered too slowly? The run then proves nothing.
 sub disturbed { my ($self) = @_; return $self->{disturbed}; }
@@ -86,6 +89,7 @@ sub differs
 {
 	my ($self, $what, $expected, $found) = @_;
 	my $step = $self->{taken}[-1];
+	$self->{failed_step} //= $step->{number};
 	my $place = is_outage($step) ? "the step $step->{kind}" : sql_of($step, '') =~ s/\n.*/ .../sr;
 	push @{ $self->{failures} }, "after $place, $what: the model has [$expected], the server has [$found]";
 	return;

@@ -26,7 +26,7 @@ use Test::More;
 
 use ZkBackendPrograms qw(program);
 use ZkBackendRun;
-use ZkBackendSql qw(OLD_TOKENS parts_of script_of tables_of);
+use ZkBackendSql qw(OLD_TOKENS is_outage parts_of script_of tables_of);
 use ZkTest;
 
 our @EXPORT_OK = qw(seeds_of);
@@ -128,14 +128,22 @@ sub without
 }
 
 # Return the numbers of the steps that can be deleted from a run. finish() adds steps without a number.
+# A lapse stays, because it happens to all programs that run side by side.
 sub numbers_of
 {
 	my ($run) = @_;
-	return grep { $_ } map { $_->{number} } map { parts_of($_) } grep { $_->{kind} ne 'heal' } $run->taken;
+	return grep { $_ } map { $_->{number} } map { parts_of($_) } grep { !is_outage($_) } $run->taken;
 }
 
-# Return a failed run from which no step can be deleted. Steps that no longer apply go too. A program
-# that violates the invariant keeps doing so.
+# Does a smaller run show the same fault? It must violate the invariant too, or else differ at the same step.
+sub fails_alike
+{
+	my ($smaller, $run) = @_;
+	return $smaller->harmful if $run->harmful;
+	return defined $smaller->failed_step && $smaller->failed_step == $run->failed_step;
+}
+
+# Return a failed run from which no step can be deleted. Steps that no longer apply go too.
 sub shrink
 {
 	my ($self, $run) = @_;
@@ -144,7 +152,7 @@ sub shrink
 	{
 		my @numbers = splice @untried, 0, has_lapse([ $run->taken ]) ? LANES : 1;
 		my @runs = $self->run([ map { without($run, $_) } @numbers ], patience => SHRINKING_PATIENCE);
-		$run = (first { $run->harmful ? $_->harmful : $_->failure } @runs) // next;
+		$run = (first { fails_alike($_, $run) } @runs) // next;
 
 		# Go on with the earlier steps, and then try the later ones again.
 		my @left = reverse numbers_of($run);
