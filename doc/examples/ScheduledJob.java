@@ -10,7 +10,8 @@ import java.time.OffsetDateTime;
 public final class ScheduledJob {
 	/**
 	 * The work must commit what it writes. If the lock is lost, the connection's next statement fails
-	 * with ZK001. Work elsewhere continues, so present the fencing token there.
+	 * with ZK001. Work elsewhere continues, so present the fencing token there. Begin each transaction
+	 * with SELECT zk_fencing_token(name), or guard the tables.
 	 */
 	public interface Work {
 		void run(Connection connection, OffsetDateTime tick, long token) throws Exception;

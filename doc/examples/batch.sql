@@ -23,11 +23,14 @@ SELECT zk_lock_try_acquire('billing/batch') AS token \gset
 \endif
 
 -- The lock was acquired in a separate statement, so the steps see all that the previous holder committed.
+-- Each step begins with zk_fencing_token, which fails on a connection that does not hold the lock.
 BEGIN;
+SELECT zk_fencing_token('billing/batch') AS token \gset
 UPDATE account SET balance = balance + due, due = 0 WHERE due <> 0;
 COMMIT;
 
 BEGIN;
+SELECT zk_fencing_token('billing/batch') AS token \gset
 INSERT INTO statement SELECT id, current_date, balance, :token FROM account ON CONFLICT DO NOTHING;
 COMMIT;
 

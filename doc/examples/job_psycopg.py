@@ -15,6 +15,7 @@ def run_due(conninfo: str, name: str, work: Work) -> str:
     """Call work(connection, tick, token) if a tick is open. Return "done", or why nothing ran.
 
     Call this on every host, more often than the job is due. The work must commit what it writes.
+    Begin each of its transactions with SELECT zk_fencing_token(name), or guard its tables.
     If the lock is lost, the connection's next statement fails with ZK001. Work elsewhere continues,
     so present the fencing token there.
     """
