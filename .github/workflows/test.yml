@@ -1,9 +1,10 @@
-# Each push runs the gate on every supported major version of PostgreSQL, once on arm64 and once under
-# AddressSanitizer. The full tier runs nightly. Both are the commands that a contributor runs.
+# Each pull request, and each push to main, runs the gate on every supported major version of PostgreSQL, once
+# on arm64 and once under AddressSanitizer. The full tier runs nightly. A contributor runs the same commands.
 
 name: test
 on:
   push:
+    branches: [main]
   pull_request:
   schedule:
     - cron: '17 2 * * *'
@@ -12,6 +13,10 @@ on:
       full:
         description: Run the full tier
         type: boolean
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 permissions:
   contents: read
