@@ -33,16 +33,19 @@ sub pass_hours
 	return $said =~ /^\$1 = (\d+)/m ? $1 : die $said;
 }
 
+# Each start of gdb takes much processor time.
+my $gdb_pause = 3;
+
 # What the worker remembers is another revision than it was: it has looked, and begun anew.
 sub looks
 {
 	my ($old) = @_;
-	return defined poll_until(sub { my $new = pass_hours(0); $new != 0 && $new != $old });
+	return defined poll_until(sub { sleep $gdb_pause; my $new = pass_hours(0); $new != 0 && $new != $old });
 }
 
 sub warnings_logged { my $n = () = slurp_file($node->logfile) =~ /$warning/g; return $n; }
 
-ok(defined poll_until(sub { pass_hours(0) != 0 }), 'a revision is remembered');
+ok(defined poll_until(sub { sleep $gdb_pause; pass_hours(0) != 0 }), 'a revision is remembered');
 cmp_ok(make_history(), '>=', 1000, 'so much history that it matters');
 
 # before the hours pass: then the worker may ask at any moment

@@ -4,6 +4,7 @@
 use strict;
 use warnings;
 
+use Fcntl qw(LOCK_EX);
 use IPC::Run qw(start);
 use Test::More;
 use Time::HiRes qw(time);
@@ -14,13 +15,18 @@ my $seconds = $ENV{CONFORM_SECONDS} || 40;
 my $seed = $ENV{CONFORM_SEED} || int(rand(1_000_000)) + 1;
 my $zk = coordinator(nodes => 3, proxy => 1, tick => 500)->start;
 
-my $program = PostgreSQL::Test::Utils::tempdir('conform') . '/conform';
+# Under test/run, the runs on both coordinators share one program.
+my $directory = PostgreSQL::Test::Utils::tempdir('conform');
+my $program = ($ENV{ZKLOCK_WORK} ? 'tmp_check' : $directory) . '/conform';
 my @sources = (map({ "test/conformance/$_.c" } qw(conform drive order)), files_below('src/tls', qr/\.c$/),
 	grep({ !m{/(?:kerberos|no_openssl)\.c$} } files_below('src/zookeeper', qr/\.c$/)), files_below('src/etcd', qr/\.c$/),
 	map({ "src/common/$_.c" } qw(contender events hosts lockname nodedata readfile resolve slew)));
-is(system('cc', '-std=gnu11', '-g', '-O1', '-fsanitize=address,undefined', '-fno-sanitize-recover=all',
+open my $turn, '>', "$program.lock" or die "$program.lock: $!";
+flock $turn, LOCK_EX or die "flock: $!";
+is(-x $program ? 0 : system('cc', '-std=gnu11', '-g', '-O0', '-fsanitize=address,undefined', '-fno-sanitize-recover=all',
 		'-D_GNU_SOURCE', '-DTHREADED', '-DWITH_ETCD', '-Isrc', '-Itest/conformance', '-o', $program, @sources,
 		'-lzookeeper_mt', qw(-lprotobuf-c -lnghttp2 -lssl -lcrypto -lpthread)), 0, 'the implementation is built without PostgreSQL');
+close $turn;
 
 # Faults in turn, each followed by a time of rest: what is seen must not only be trouble.
 my @faults = (
@@ -31,8 +37,8 @@ my @faults = (
 
 # zookeeper_close() can queue the open requests for a thread that has already ended, and never frees
 # them. Only the library's own allocations are ignored: the context is the caller of malloc() alone.
-append_to_file("$program.supp", "leak:libzookeeper_mt.so\n");
-local $ENV{LSAN_OPTIONS} = "suppressions=$program.supp:malloc_context_size=2";
+append_to_file("$directory/leaks.supp", "leak:libzookeeper_mt.so\n");
+local $ENV{LSAN_OPTIONS} = "suppressions=$directory/leaks.supp:malloc_context_size=2";
 
 diag("seed $seed");
 my ($out, $err) = ('', '');
