@@ -43,7 +43,7 @@ our @EXPORT = qw(coordinator on_etcd zookeeper_only etcd_only $coordinator zk_se
   files_below shared_library instrumented begin_load end_load zk_pair_without_standby
   contenders queue in_mode hold_lock session_of expire_session heartbeats lock_directory lose wait_for_loss nodes_become nodes_left members
   sql rows log_since lease_ran_short timed_query waits_behind_others process_state ever_faster_than ROOT BEFORE_RECHECK
-  SURVIVAL_ATTEMPTS);
+  SURVIVAL_ATTEMPTS answer_becomes session_becomes);
 
 use constant ROOT => '/zklock';
 
@@ -318,6 +318,30 @@ sub poll_until
 		sleep 0.01;
 	}
 	return time - $start;
+}
+
+# answer_becomes($source, $query, $expected, $name): assert that a query gets this answer sooner or later.
+# The source is a server or a session, and the answer is a text or a pattern.
+sub answer_becomes
+{
+	my ($source, $query, $expected, $name) = @_;
+	my $pattern = ref $expected ? $expected : qr/\A\Q$expected\E\z/;
+	my $answer;
+	poll_until(
+		sub {
+			$answer = $source->isa('ZkTest::Session') ? $source->query($query) : sql($source, $query);
+			return $answer =~ $pattern;
+		});
+	local $Test::Builder::Level = $Test::Builder::Level + 1;
+	return Test::More::like($answer, $pattern, $name);
+}
+
+# session_becomes($source, $expression, $expected, $name): the same for an expression on zk_session.
+sub session_becomes
+{
+	my ($source, $expression, $expected, $name) = @_;
+	local $Test::Builder::Level = $Test::Builder::Level + 1;
+	return answer_becomes($source, "SELECT $expression FROM zk_session", $expected, $name);
 }
 
 # ever_faster_than($seconds, $attempt): repeat $attempt, which returns the seconds that it took, until it

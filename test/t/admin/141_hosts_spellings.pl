@@ -21,14 +21,6 @@ sub start_with
 	return;
 }
 
-sub trouble_becomes
-{
-	my ($pattern, $what) = @_;
-	my $text;
-	ok(defined poll_until(sub { ($text = sql($node, 'SELECT trouble FROM zk_session')) =~ $pattern }), $what) or diag $text;
-	return;
-}
-
 foreach my $hosts (on_etcd()
 	? ("http://$address,http://$address", " ETCD://$address/, $address ,")
 	: ("$address, $address,", " ZooKeeper://$address/ "))
@@ -43,7 +35,7 @@ my $offset = -s $node->logfile;
 my $correct = $zk->hosts;
 start_with(on_etcd() ? $address : "http://$address");
 my $line = qr/\Q$address\E is $coordinator, not \w+: set zklock\.hosts = '\Q$correct\E' and restart/;
-trouble_becomes($line, 'the other coordinator: zk_session has the corrected line');
+session_becomes($node, 'trouble', $line, 'the other coordinator: zk_session has the corrected line');
 like((timed_query($node, q{SELECT zk_lock_acquire('x', timeout => '1 s')}))[0], qr/ZK003.*$line/s, 'the error has it');
 is(scalar(() = log_since($node, $offset) =~ /$line/g), 2, 'the log has it from the worker and from that error');
 
@@ -52,13 +44,14 @@ if (on_etcd())
 	my $tls = coordinator(etcd => { tls => 1, name => 'tls' })->start;
 	my $with_tls = $tls->hosts;
 	start_with($with_tls =~ s{^etcds://}{}r);
-	trouble_becomes(qr/expects TLS.*set zklock\.hosts = '\Q$with_tls\E'/, 'etcd with TLS, without a scheme');
+	session_becomes($node, 'trouble', qr/expects TLS.*set zklock\.hosts = '\Q$with_tls\E'/,
+		'etcd with TLS, without a scheme');
 }
 else
 {
 	$offset = -s $node->logfile;
 	start_with("$address/kafka ");
-	trouble_becomes(qr{chroot "/kafka "}, 'a chroot that ends in a blank is quoted');
+	session_becomes($node, 'trouble', qr{chroot "/kafka "}, 'a chroot that ends in a blank is quoted');
 	like(log_since($node, $offset), qr{WARNING: .*chroot "/kafka " in zklock\.hosts ends in a blank}, 'and gets a warning');
 }
 $holder->quit;

@@ -26,15 +26,7 @@ sub counts
 	return $monitor->query("SELECT count(*), count(DISTINCT name) FROM $call");
 }
 
-sub becomes
-{
-	my ($query, $expected, $what) = @_;
-	poll_until(sub { $monitor->query($query) eq $expected });
-	is($monitor->query($query), $expected, $what);
-	return;
-}
-
-becomes('SELECT count(*) FROM zk_cluster_locks()', 0, 'no locks at first');
+answer_becomes($monitor, 'SELECT count(*) FROM zk_cluster_locks()', 0, 'no locks at first');
 is(counts('zk_cluster_jobs()'), '0|0', 'no jobs at first');
 
 # Holders and waiters
@@ -45,7 +37,7 @@ $others[0]->query(q{SELECT zk_lock_acquire('rw', 'read')});
 $others[1]->send(q{SELECT zk_lock_acquire('rw', 'write')});
 $others[$_]->send(q{SELECT zk_lock_acquire('bill')}) foreach 2, 3;
 $others[$_]->send(q{SELECT zk_semaphore_acquire('pool', 2)}) foreach 4, 5;
-becomes('SELECT name, mode, server, waiters FROM zk_cluster_locks() ORDER BY 1, 3',
+answer_becomes($monitor, 'SELECT name, mode, server, waiters FROM zk_cluster_locks() ORDER BY 1, 3',
 	"bill|exclusive|a|2\npool/leases|lease|a|2\npool/leases|lease|a|2\nrw|read|a|1\nrw|read|b|1", 'a row for each holder, with the number of waiters');
 is($monitor->query(q{SELECT pid, database, username, application, token, age BETWEEN '0' AND '5 min',
 	asked_at + age BETWEEN now() AND clock_timestamp() FROM zk_cluster_locks('bill')}),
@@ -53,12 +45,12 @@ is($monitor->query(q{SELECT pid, database, username, application, token, age BET
 like(counts(q{zk_cluster_locks('rw', 1)}), qr/truncated after 1 row\n.*^1\|1\z/ms, 'the limit counts holders');
 $_->kill_client foreach @others;
 $holder->query('SELECT zk_lock_release_all()');
-becomes('SELECT count(*) FROM zk_cluster_locks()', 0, 'released locks are not listed');
+answer_becomes($monitor, 'SELECT count(*) FROM zk_cluster_locks()', 0, 'released locks are not listed');
 
 $holder->query(q{SELECT count(zk_semaphore_acquire('wide', 200)) FROM generate_series(1, 130)});
 like(counts(q{zk_cluster_locks('wide')}), qr/NOTICE:  00000: only the first 128 holders of semaphore "wide".*^128\|1\z/ms, 'more holders than one read returns');
 $holder->query('SELECT zk_lock_release_all()');
-becomes('SELECT count(*) FROM zk_cluster_locks()', 0, 'released leases are not listed');
+answer_becomes($monitor, 'SELECT count(*) FROM zk_cluster_locks()', 0, 'released leases are not listed');
 
 # On ZooKeeper the other client needs the directory.
 $zk->create(lock_directory('foreign')) unless on_etcd();

@@ -36,15 +36,6 @@ write_credentials();
 my $node = zk_server('a', $etcd,
 	conf => join "\n", "zklock.credentials_file = '$dir/credentials'", map { "zklock.ssl_${_}_file = '$dir/$file{$_}'" } keys %file);
 
-sub trouble_becomes
-{
-	my ($pattern, $what) = @_;
-	my $text;
-	ok(defined poll_until(sub { ($text = sql($node, 'SELECT trouble FROM zk_session')) =~ $pattern }, $timeout), $what)
-	  or diag $text;
-	return;
-}
-
 sub reload_with
 {
 	my ($line) = @_;
@@ -63,17 +54,18 @@ foreach my $kind (sort keys %file)
 {
 	my $pattern = qr/zklock\.ssl_${kind}_file "\S*new_$kind" could not be opened.*the previous settings stay in use/;
 	reload_with("zklock.ssl_${kind}_file = '$dir/new_$kind'");
-	trouble_becomes($pattern, "$kind: a reload finds the missing file");
+	session_becomes($node, 'trouble', $pattern, "$kind: a reload finds the missing file");
 	logs($pattern, "$kind: the log has it");
 	install($file{$kind}, "new_$kind");
-	trouble_becomes(qr/^$/, "$kind: the entry ends when the file is there");
+	session_becomes($node, 'trouble', qr/^$/, "$kind: the entry ends when the file is there");
 }
 
 unlink "$dir/credentials";
 $node->reload;
-trouble_becomes(qr/^zklock\.credentials_file could not be opened/, 'a reload finds missing credentials');
+session_becomes($node, 'trouble', qr/^zklock\.credentials_file could not be opened/,
+	'a reload finds missing credentials');
 write_credentials();
-trouble_becomes(qr/^$/, 'the entry ends when they are there');
+session_becomes($node, 'trouble', qr/^$/, 'the entry ends when they are there');
 is(sql($node, 'SELECT connects FROM zk_session'), 1, 'the connection was kept');
 
 reload_with('zklock.commit_margin = 9s');
@@ -81,7 +73,7 @@ logs(qr/WARNING: .*zklock\.commit_margin \(9000 ms\) is longer than any lease/, 
 
 unlike(log_since($node, 0), qr/has no effect/, 'with etcds:// the TLS files get no warning');
 reload_with("zklock.hosts = '" . ($etcd->hosts =~ s/^etcds/etcd/r) . q{'});
-trouble_becomes(qr{expects TLS.*etcds://}, 'etcd:// against TLS');
+session_becomes($node, 'trouble', qr{expects TLS.*etcds://}, 'etcd:// against TLS');
 logs(qr/WARNING: .*zklock\.ssl_ca_file has no effect.*\n.*not encrypted/, 'TLS files beside etcd://');
 
 $node->stop('immediate');

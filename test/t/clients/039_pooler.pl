@@ -13,10 +13,10 @@ use Time::HiRes qw(time);
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use ZkRun;
+use ZkPooler qw(has_pgbouncer start_pgbouncer);
 use ZkTest;
 
-my ($program) = grep { -x } map { "$_/pgbouncer" } (split /:/, $ENV{PATH}), '/usr/sbin';
-plan skip_all => 'there is no pgbouncer' unless $program;
+plan skip_all => 'there is no pgbouncer' unless has_pgbouncer();
 
 my $zk = coordinator(tick => 500)->start;
 my $node = zk_server('a', $zk);
@@ -40,15 +40,7 @@ auth_file = $dir/users
 logfile = $dir/log
 server_reset_query = DISCARD ALL
 END
-my $pid = fork // die;
-if ($pid == 0)
-{
-	open STDOUT, '>', "$dir/out";
-	open STDERR, '>&', \*STDOUT;
-	exec $program, "$dir/pgbouncer.ini" or POSIX::_exit(127);
-}
-END { local $?; if ($pid) { kill 'KILL', $pid; waitpid $pid, 0; } }
-ok(defined poll_until(sub { -S "$dir/.s.PGSQL.$port" }), 'pgbouncer runs') or die slurp_file("$dir/out");
+start_pgbouncer($dir, $port);
 
 # zklock-run needs a session of its own, and notices a server connection that already has its lock.
 {
@@ -132,8 +124,5 @@ sub client { my ($pool) = @_; return ZkTest::Session->new(Pool->new($pool)); }
 	$two->quit;
 }
 
-kill 'INT', $pid;
-waitpid $pid, 0;
-$pid = 0;
 $node->stop;
 done_testing();

@@ -11,17 +11,16 @@ use warnings;
 use File::Basename qw(dirname);
 use Test::More;
 use PostgreSQL::Test::Utils;
+use ZkPooler qw(has_pgbouncer start_pgbouncer);
 use ZkTest;
 
-my ($program) = grep { -x } map { "$_/pgbouncer" } (split /:/, $ENV{PATH}), '/usr/sbin';
-plan skip_all => 'no pgbouncer (package pgbouncer)' unless $program;
+plan skip_all => 'no pgbouncer (package pgbouncer)' unless has_pgbouncer();
 
 my $zk = coordinator(tick => 500)->start;
 my $node = zk_server('a', $zk);
 my $other = ZkTest::Session->new(zk_server('b', $zk));
 my $example = slurp_file(dirname(__FILE__) . '/../../../doc/examples/pgbouncer.ini');
 my ($host, $pg_port, $user) = ($node->host, $node->port, scalar getpwuid $<);
-my @pids;
 
 # ZkTest::Session asks a server for how to connect to a database
 {
@@ -45,18 +44,9 @@ sub pooler
 		$ini =~ s/^\Q$name\E = .*/$name = $value{$name}/m or die "no $name in the example";
 	}
 	append_to_file("$dir/pgbouncer.ini", "$ini\nunix_socket_dir = $dir\nlogfile = $dir/log\n");
-	my $pid = fork // die;
-	if ($pid == 0)
-	{
-		open STDOUT, '>', "$dir/out";
-		open STDERR, '>&', \*STDOUT;
-		exec $program, "$dir/pgbouncer.ini" or POSIX::_exit(127);
-	}
-	push @pids, $pid;
-	defined poll_until(sub { -S "$dir/.s.PGSQL.$port" }) or die 'pgbouncer does not start: ' . slurp_file("$dir/out");
+	start_pgbouncer($dir, $port);
 	return sub { return ZkTest::Session->new(Pool->new(dir => $dir, port => $port, database => $_[0])); };
 }
-END { local $?; kill 'KILL', $_ foreach @pids; }
 
 my $client = pooler();
 my ($one, $two) = map { $client->('jobs') } 1, 2;

@@ -21,17 +21,12 @@ sub set_hosts
 	return;
 }
 
-sub trouble_becomes
-{
-	my ($pattern) = @_;
-	return defined poll_until(sub { sql($node, 'SELECT trouble FROM zk_session') =~ $pattern });
-}
-
 # No majority.
 set_hosts($etcd->hosts(1), $stray->hosts);
 $node->restart;
 my $offset = -s $node->logfile;
-ok(trouble_becomes(qr/different etcd clusters, and none has a majority: \S+ is in \w+, \S+ is in/), 'two clusters: zk_session names them');
+session_becomes($node, 'trouble', qr/different etcd clusters, and none has a majority: \S+ is in \w+, \S+ is in/,
+	'two clusters: zk_session names them');
 like((timed_query($node, q{SELECT zk_lock_acquire('job', timeout => '3 s')}))[0], qr/ZK003: .*different etcd clusters/s, 'no lock is granted, and the error says why');
 is(members($etcd) . members($stray), '', 'no session has begun in either');
 cmp_ok(scalar(() = log_since($node, $offset) =~ /zklock: no lock is granted/g), '<=', 1, 'repeated surveys are not logged');
@@ -69,14 +64,14 @@ $holder = ZkTest::Session->new($node);
 $holder->query(q{SELECT zk_lock_acquire('job')});
 set_hosts($etcd->hosts(1), $stray->hosts);
 $node->reload;
-ok(trouble_becomes(qr/none has a majority/), 'a conflict that a reload introduces is found');
+session_becomes($node, 'trouble', qr/none has a majority/, 'a conflict that a reload introduces is found');
 like((timed_query($node, q{SELECT zk_lock_acquire('other', timeout => '1 s')}))[0], qr/ZK003/, 'and stops the grants of a running session');
 $holder->quit;
 
 # The question needs no login, and a silent member delays the start without preventing it.
 $stray->enable_auth('root');
 $node->restart;
-ok(trouble_becomes(qr/none has a majority/), 'a member that demands a login has a vote');
+session_becomes($node, 'trouble', qr/none has a majority/, 'a member that demands a login has a vote');
 $stray->freeze_node(1);
 ok(eval { wait_for_lease($node); 1 }, 'answers that agree decide when the other member is silent') or diag $@;
 $stray->thaw_node(1);

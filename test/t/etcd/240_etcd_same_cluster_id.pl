@@ -35,19 +35,11 @@ sub set_hosts
 	return;
 }
 
-sub becomes
-{
-	my ($expression, $pattern, $what) = @_;
-	my $text;
-	ok(defined poll_until(sub { ($text = sql($node, "SELECT $expression FROM zk_session")) =~ $pattern }, $timeout), $what)
-	  or diag $text;
-	return;
-}
-
 $node->stop;
 set_hosts($one->hosts, $other->hosts);
 $node->start;
-becomes('trouble', qr/different etcd clusters.*share the cluster ID \w+ but have not joined/, 'zk_session names the cause');
+session_becomes($node, 'trouble', qr/different etcd clusters.*share the cluster ID \w+ but have not joined/,
+	'zk_session names the cause');
 like((timed_query($node, q{SELECT zk_lock_try_acquire('job')}))[0], qr/ZK003: .*have not joined/s, 'no lock is granted');
 is(members($one) . members($other), '', 'and no session has begun');
 
@@ -59,13 +51,13 @@ wait_for_lease($node, $timeout);
 my $holder = ZkTest::Session->new($node);
 my $token = $holder->query(q{SELECT zk_lock_acquire('job')});
 is(scalar contenders($one, 'job'), 1, 'the same member under two names is one cluster');
-becomes('trouble IS NULL', qr/^t$/, 'and the trouble ends');
+session_becomes($node, 'trouble IS NULL', qr/^t$/, 'and the trouble ends');
 
 # A changed list begins with its first entry.
 set_hosts($other->hosts, $alias, $one->hosts);
 my $connects = sql($node, 'SELECT connects FROM zk_session');
 $node->reload;
-becomes("connects > $connects AND state = 'connected'", qr/^t$/, 'the worker connects again');
+session_becomes($node, "connects > $connects AND state = 'connected'", qr/^t$/, 'the worker connects again');
 is($holder->query(q{SELECT zk_fencing_token('job')}), $token, 'it skips the stray member and keeps the lock');
 is(members($other), '', 'the stray member has no session');
 $holder->quit;
@@ -88,7 +80,7 @@ ok(defined poll_until(sub { log_since($node, $offset) =~ /\Q@{[ $etcd->hosts(3) 
 	'a later survey finds a member that was split off');
 
 shut_out($etcd, 1, 2);
-becomes('trouble', qr/does not respond.*reload/, 'the server does not move there when it is cut off');
+session_becomes($node, 'trouble', qr/does not respond.*reload/, 'the server does not move there when it is cut off');
 $offset = -s $node->logfile;
 sql($node, 'SELECT pg_terminate_backend(worker_pid) FROM zk_session');
 ok(defined poll_until(sub { log_since($node, $offset) =~ /worker started.*only members of another etcd cluster respond/s }, $timeout),

@@ -16,15 +16,6 @@ my $stray = coordinator(proxy => 1, etcd => { name => 'stray' })->start;
 shut_out($etcd, 1, 2);
 my $node = zk_server('a', $etcd, hosts => $etcd->hosts(1, 2) . ',' . $stray->hosts, conf => 'zklock.session_timeout = 6s');
 
-sub becomes
-{
-	my ($expression, $pattern, $what) = @_;
-	my $text;
-	ok(defined poll_until(sub { ($text = sql($node, "SELECT $expression FROM zk_session")) =~ $pattern }, $timeout), $what)
-	  or diag $text;
-	return;
-}
-
 sub restart_worker
 {
 	my $old = worker_of($node);
@@ -46,19 +37,19 @@ sub reload_until_logged
 my $holder = ZkTest::Session->new($node);
 my $token = $holder->query(q{SELECT zk_lock_acquire('job')});
 is(scalar contenders($stray, 'job'), 1, 'the only member that responds grants locks');
-becomes('trouble', qr/provisional/, 'zk_session says that the choice is provisional');
+session_becomes($node, 'trouble', qr/provisional/, 'zk_session says that the choice is provisional');
 
 $etcd->proxy(1, 'accept');
-becomes('trouble', qr/none has a majority/, 'a repeated survey finds a conflict');
+session_becomes($node, 'trouble', qr/none has a majority/, 'a repeated survey finds a conflict');
 like((timed_query($node, q{SELECT zk_lock_acquire('other')}))[0], qr/ZK003: .*different etcd clusters/s, 'new requests are refused');
 is($holder->query(q{SELECT zk_fencing_token('job')}), $token, 'the held lock is kept');
 shut_out($etcd, 1);
-becomes('trouble', qr/provisional/, 'the conflict ends');
+session_becomes($node, 'trouble', qr/provisional/, 'the conflict ends');
 like(sql($node, q{SELECT zk_lock_acquire('other')}), qr/^\d+$/, 'and locks are granted again');
 
 # The choice stays provisional in the next worker.
 restart_worker();
-becomes('trouble', qr/provisional/, 'the next worker repeats the survey');
+session_becomes($node, 'trouble', qr/provisional/, 'the next worker repeats the survey');
 my $offset = -s $node->logfile;
 $etcd->proxy($_, 'accept') foreach 1, 2;
 poll_until(sub { members($etcd, 'a') ne '' }, $timeout) // die 'the server does not move';
@@ -66,7 +57,7 @@ ok(defined poll_until(sub { log_since($node, $offset) =~ /ended, 1 held locks ar
 	'a majority moves the server, and its lock is lost before the next session');
 is($holder->query(q{SELECT zk_lock_is_held('job')}), 'f', 'the holder knows');
 $holder->quit;
-becomes('trouble IS NULL', qr/^t$/, 'the cluster is confirmed');
+session_becomes($node, 'trouble IS NULL', qr/^t$/, 'the cluster is confirmed');
 
 # One member of the confirmed cluster responds, and so does the stray one.
 shut_out($etcd, 2);
@@ -80,22 +71,22 @@ is(sql($node, 'SELECT session_id FROM zk_session'), $session, 'and the session')
 # Only the other cluster responds, as after a restore to one member.
 shut_out($etcd, 1);
 my $remedy = qr/does not respond.*if etcd was restored or rebuilt, reload/;
-becomes('trouble', $remedy, 'zk_session names the cause and the remedy');
-becomes(q{lease_left = '0'}, qr/^t$/, 'the lease lapses');
+session_becomes($node, 'trouble', $remedy, 'zk_session names the cause and the remedy');
+session_becomes($node, q{lease_left = '0'}, qr/^t$/, 'the lease lapses');
 restart_worker();
-becomes('trouble', $remedy, 'the next worker does not move without a majority');
+session_becomes($node, 'trouble', $remedy, 'the next worker does not move without a majority');
 is(sql($node, 'SELECT session_id FROM zk_session'), $session, 'and keeps the session');
 $node->reload;
-becomes('trouble', qr/provisional/, 'a reload moves the server provisionally');
+session_becomes($node, 'trouble', qr/provisional/, 'a reload moves the server provisionally');
 wait_for_lease($node, $timeout);
 
 # From there, too, only a majority moves it.
 shut_out($stray, 1);
 $etcd->proxy(1, 'accept');
-becomes('trouble', $remedy, 'a repeated survey does not move it to a minority');
+session_becomes($node, 'trouble', $remedy, 'a repeated survey does not move it to a minority');
 $etcd->proxy(2, 'accept');
 wait_for_lease($node, $timeout);
-becomes('trouble IS NULL', qr/^t$/, 'but to a majority');
+session_becomes($node, 'trouble IS NULL', qr/^t$/, 'but to a majority');
 
 $node->stop('immediate');
 done_testing();

@@ -34,14 +34,6 @@ sub restore
 	return;
 }
 
-sub becomes
-{
-	my ($node, $expression, $pattern, $what) = @_;
-	my $text;
-	ok(defined poll_until(sub { ($text = sql($node, "SELECT $expression FROM zk_session")) =~ $pattern }), $what) or diag $text;
-	return;
-}
-
 # The worker begins with the first member of a changed list.
 sub prefer
 {
@@ -63,7 +55,7 @@ sub try_lock
 restore(0, 0, 1);
 my $node_a = zk_server('a', $etcd, conf => $conf);
 my $names_third = qr/diverged from the majority are not used: \Q$third\E$/m;
-becomes($node_a, 'trouble', $names_third, 'zk_session names the diverged member');
+session_becomes($node_a, 'trouble', $names_third, 'zk_session names the diverged member');
 like(log_since($node_a, 0), qr/$names_third\n.*DETAIL: .*had revision.*\n.*HINT: +Remove each/, 'the log does too, with the repair');
 my $holder = ZkTest::Session->new($node_a);
 my $token = $holder->query(q{SELECT zk_lock_acquire('billing')});
@@ -88,7 +80,7 @@ poll_until($level) // die 'the revisions stay different';
 
 my $node_b = zk_server('b', $etcd, conf => $conf);
 like(log_since($node_b, 0), qr/had revision (\d+) .* had revision \1 .* had revision \1 /, 'the next server finds equal revisions');
-becomes($node_b, 'trouble', $names_third, 'and still names the member, whose keys differ');
+session_becomes($node_b, 'trouble', $names_third, 'and still names the member, whose keys differ');
 prefer($node_b, 3, 1, 2);
 isnt(sql($node_b, 'SELECT coordinator_server FROM zk_session'), $third, 'it skips that member');
 wait_for_lease($node_b);
@@ -98,18 +90,19 @@ like(try_lock($node_b, 'billing'), qr/^f$/m, 'and does not get the lock that is 
 shut_out($etcd, 2);
 $node_a->reload;
 my $no_majority = qr/have diverged, and no majority agrees/;
-becomes($node_a, 'trouble', $no_majority, 'without a majority, zk_session says so');
+session_becomes($node_a, 'trouble', $no_majority, 'without a majority, zk_session says so');
 like(try_lock($node_a, 'other'), qr/ZK003: .*$no_majority/s, 'new requests are refused');
 $node_b->restart;
-becomes($node_b, 'trouble', $no_majority, 'a server that starts finds the same');
+session_becomes($node_b, 'trouble', $no_majority, 'a server that starts finds the same');
 like(try_lock($node_b, 'other'), qr/ZK003: .*$no_majority/s, 'and refuses too');
 $node_b->stop;
 
 shut_out($etcd, 3);
-becomes($node_a, 'trouble', qr/provisional/, 'the only member that responds is used provisionally');
+session_becomes($node_a, 'trouble', qr/provisional/, 'the only member that responds is used provisionally');
 wait_for_lease($node_a);
 $etcd->proxy($_, 'accept') foreach 2, 3;
-becomes($node_a, q{trouble NOT LIKE '%provisional%' AND trouble NOT LIKE '%no majority%'}, qr/^t$/, 'the majority returns');
+session_becomes($node_a, q{trouble NOT LIKE '%provisional%' AND trouble NOT LIKE '%no majority%'}, qr/^t$/,
+	'the majority returns');
 like(sql($node_a, 'SELECT trouble FROM zk_session'), $names_third, 'and the third member is still not used');
 
 # The repair of the manual.
@@ -117,7 +110,7 @@ $etcd->move_leader(1);
 $etcd->kill_node(3);
 $etcd->empty_node(3);
 $etcd->start_node(3);
-becomes($node_a, 'trouble IS NULL', qr/^t$/, 'the repair ends the trouble, without a reload');
+session_becomes($node_a, 'trouble IS NULL', qr/^t$/, 'the repair ends the trouble, without a reload');
 move_to($etcd, $node_a, 3);
 is(sql($node_a, 'SELECT coordinator_server FROM zk_session'), $third, 'the repaired member is used');
 is($holder->query(q{SELECT zk_fencing_token('billing')}), $token, 'the lock was held all the time');
@@ -125,11 +118,11 @@ $holder->quit;
 
 # A running server meets three members that all differ, and then a proper restore.
 restore(0, 1, 2);
-becomes($node_a, 'trouble', qr/$no_majority.*\Q$first\E/, 'three different members have no majority');
+session_becomes($node_a, 'trouble', qr/$no_majority.*\Q$first\E/, 'three different members have no majority');
 like(try_lock($node_a, 'other'), qr/ZK003/, 'and grant nothing');
 restore(2, 2, 2);
 wait_for_lease($node_a);
-becomes($node_a, 'trouble IS NULL', qr/^t$/, 'a restore from one snapshot repairs that');
+session_becomes($node_a, 'trouble IS NULL', qr/^t$/, 'a restore from one snapshot repairs that');
 
 $node_a->stop('immediate');
 done_testing();

@@ -21,14 +21,6 @@ sub names
 	return "ARRAY(SELECT '$prefix/' || to_char(i, 'FM000') FROM generate_series($n, 1, -1) i)";
 }
 
-sub becomes
-{
-	my ($query, $expected, $what) = @_;
-	my $answer;
-	poll_until(sub { ($answer = $watcher->query($query)) eq $expected });
-	return is($answer, $expected, $what);
-}
-
 sub release_all
 {
 	$_->query('SELECT zk_lock_release_all()') foreach $one, $other;
@@ -86,13 +78,14 @@ my $entries = q{SELECT string_agg(split_part(name, '/', 2) || ' ' || state, ',' 
 	$zk->proxy(1, 'delay', 0);
 	like($other->query(q{SELECT zk_lock_acquire('wait/009', timeout => '30 s')}), qr/^\d+$/, 'the holder can take a later name');
 	$other->query(q{SELECT zk_lock_release('wait/003'), zk_lock_release('wait/009')});
-	becomes($entries, '001 held,002 held,003 held,004 held,005 held,006 waiting', 'it goes on to the next taken name');
+	answer_becomes($watcher, $entries, '001 held,002 held,003 held,004 held,005 held,006 waiting',
+		'it goes on to the next taken name');
 	$other->query(q{SELECT zk_lock_release('wait/006')});
 	is($one->wait, 9, 'and gets all');
 	my $stats = q{SELECT sum(acquired), max(acquired), sum(waited), sum(busy), sum(cancelled), sum(released) FROM zk_lock_stats WHERE name ~ '^wait/'};
-	becomes($stats, '9|1|2|0|0|0', 'each name is counted once');
+	answer_becomes($watcher, $stats, '9|1|2|0|0|0', 'each name is counted once');
 	release_all();
-	becomes($stats, '9|1|2|0|0|9', 'and each release');
+	answer_becomes($watcher, $stats, '9|1|2|0|0|9', 'and each release');
 }
 
 # Calls that fail in the middle keep only what was held before.
@@ -108,19 +101,19 @@ my $entries = q{SELECT string_agg(split_part(name, '/', 2) || ' ' || state, ',' 
 	{
 		my ($what, $sql, $answer) = @$case;
 		like($one->query($sql), $answer, "$what: the result");
-		becomes($entries, '002 held,007 held', "$what: nothing remains");
+		answer_becomes($watcher, $entries, '002 held,007 held', "$what: nothing remains");
 	}
-	becomes(q{SELECT sum(busy), sum(timed_out), sum(cancelled) FROM zk_lock_stats WHERE name ~ '^fail/'},
+	answer_becomes($watcher, q{SELECT sum(busy), sum(timed_out), sum(cancelled) FROM zk_lock_stats WHERE name ~ '^fail/'},
 		'2|1|0', 'each failed call is counted once');
 
 	$zk->proxy(1, 'freeze');
 	$one->send("SELECT zk_locks_acquire($names, 'read')");
-	becomes(q{SELECT count(*) FROM zk_locks WHERE state = 'waiting'}, 5, 'a batch is unanswered');
+	answer_becomes($watcher, q{SELECT count(*) FROM zk_locks WHERE state = 'waiting'}, 5, 'a batch is unanswered');
 	is($watcher->query('SELECT count(*) FROM zk_waits()'), 0, 'and is not in the wait-for graph');
 	$watcher->query('SELECT pg_cancel_backend(' . $one->backend . ')');
 	like($one->wait, qr/57014/, 'the call can be cancelled');
 	$zk->proxy(1, 'pass');
-	becomes($entries, '002 held,007 held', 'a cancel: nothing remains');
+	answer_becomes($watcher, $entries, '002 held,007 held', 'a cancel: nothing remains');
 
 	$other->query('SELECT zk_lock_release_all()');
 	is($one->query("SELECT zk_locks_acquire($names, 'read') = ARRAY(SELECT zk_fencing_token(name) FROM unnest($names) name)"),
@@ -134,14 +127,14 @@ my $entries = q{SELECT string_agg(split_part(name, '/', 2) || ' ' || state, ',' 
 	$other->query(q{SELECT zk_lock_acquire('lost/005')});
 	$one->send('SELECT cardinality(zk_locks_acquire(' . names('lost', 8) . '))');
 	my $waits = q{SELECT name FROM zk_locks WHERE ahead > 0};
-	becomes($waits, 'lost/005', 'the call waits');
+	answer_becomes($watcher, $waits, 'lost/005', 'the call waits');
 	# $other would be in a deadlock with the call.
 	my $next = ZkTest::Session->new($far);
 	$next->send(q{SELECT zk_lock_acquire('lost/002') > 0});
 	nodes_become($zk, 'lost/002', 2) // die 'no second contender';
 	lose($zk, 'lost/002');
 	is($next->wait, 't', 'a lost name goes to the next waiter');
-	becomes($entries, '001 held,002 waiting', 'the call starts again and holds no later name');
+	answer_becomes($watcher, $entries, '001 held,002 waiting', 'the call starts again and holds no later name');
 	$next->quit;
 	$other->query('SELECT zk_lock_release_all()');
 	is($one->wait, 8, 'and gets all');
@@ -156,7 +149,7 @@ my $entries = q{SELECT string_agg(split_part(name, '/', 2) || ' ' || state, ',' 
 	$other->query(q{SELECT zk_lock_acquire('quota/002')});
 	$zk->proxy(1, 'delay', 300);
 	$jobs->send('SELECT cardinality(zk_xact_locks_acquire(' . names('quota', 10) . '))');
-	becomes(q{SELECT name FROM zk_locks WHERE ahead > 0}, 'quota/002', 'a call at its quota waits');
+	answer_becomes($watcher, q{SELECT name FROM zk_locks WHERE ahead > 0}, 'quota/002', 'a call at its quota waits');
 	$zk->proxy(1, 'delay', 0);
 	$other->query('SELECT zk_lock_release_all()');
 	is($jobs->wait, 10, 'and gets all');
@@ -210,7 +203,7 @@ END
 	is($one->query("SELECT cardinality(zk_locks_acquire($names, 'read')), zk_lock_release_all()"), '300|540', 'the others are acquired again');
 	release_all();
 	is($one->query('SELECT cardinality(zk_xact_locks_acquire(' . names('many', 900) . '))'), 900, 'more names than the worker deletes at once');
-	becomes('SELECT locks_used FROM zk_session', 0, 'are all released');
+	answer_becomes($watcher, 'SELECT locks_used FROM zk_session', 0, 'are all released');
 }
 
 $_->quit foreach $one, $watcher, $other;

@@ -29,12 +29,6 @@ CREATE TABLE inbox (id int PRIMARY KEY, fence_token bigint);
 CREATE TRIGGER guard BEFORE INSERT OR UPDATE ON inbox FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('job', 'fence_token');
 END
 
-sub becomes
-{
-	my ($query, $expected, $name) = @_;
-	return ok($node->poll_query_until('postgres', $query, $expected), $name);
-}
-
 sub is_logged
 {
 	my ($offset, $pattern, $name) = @_;
@@ -58,9 +52,9 @@ foreach my $port (qw(false true))
 
 	$holder->query(q{SELECT zk_lock_acquire('job')});
 	$start->("SELECT zk_lock_acquire('job'); INSERT INTO work SELECT 'waited $port' FROM zk_lock_queue('job') WHERE pid = pg_backend_pid()");
-	becomes(q{SELECT count(*) FROM zk_lock_queue('job')}, 2, "$kind waits for a lock");
+	answer_becomes($node, q{SELECT count(*) FROM zk_lock_queue('job')}, 2, "$kind waits for a lock");
 	$holder->query(q{SELECT zk_lock_release('job')});
-	becomes("SELECT count(*) FROM work WHERE what = 'waited $port'", 1, "$kind commits under the lock");
+	answer_becomes($node, "SELECT count(*) FROM work WHERE what = 'waited $port'", 1, "$kind commits under the lock");
 	ok(defined nodes_become($zk, 'job', 0, $timeout), "$kind releases the lock when it exits");
 
 	foreach my $case ([ 'running', 'SELECT pg_sleep(1000)', 'false', 'PgSleep', 'ERROR' ], [ 'idle', 'SELECT', 'true', 'Extension', 'FATAL' ])
@@ -68,11 +62,12 @@ foreach my $port (qw(false true))
 		my ($state, $last, $idle, $event, $level) = @$case;
 		$offset = -s $node->logfile;
 		$start->("SELECT zk_xact_lock_acquire('job'); INSERT INTO work VALUES ('lost'); $last", $idle);
-		becomes("SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'sql worker' AND backend_xid IS NOT NULL AND wait_event = '$event'",
+		answer_becomes($node, "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'sql worker' AND backend_xid IS NOT NULL AND wait_event = '$event'",
 			1, "$kind is $state under a lock");
 		lose($zk, 'job');
 		is_logged($offset, qr/$level:  ZK001: .*lock "job" is lost/, "$kind, $state: a loss ends its transaction");
-		becomes(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'sql worker'}, 0, "$kind, $state: it exits");
+		answer_becomes($node, q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'sql worker'}, 0,
+			"$kind, $state: it exits");
 	}
 }
 is(rows($node, 'lost'), 0, 'no worker has committed after a loss');
@@ -80,7 +75,8 @@ is(rows($node, 'lost'), 0, 'no worker has committed after a loss');
 my $fragile = ZkTest::Session->new($node);
 $fragile->query(q{SET exit_on_error = on; SELECT zk_lock_acquire('fragile')});
 $fragile->send('SELECT pg_sleep(1000)');
-becomes(q{SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'}, 1, 'a backend with exit_on_error runs under a lock');
+answer_becomes($node, q{SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'}, 1,
+	'a backend with exit_on_error runs under a lock');
 lose($zk, 'fragile');
 like($fragile->wait($timeout), qr/FATAL:  ZK001/, 'a loss ends its connection with ZK001');
 
@@ -109,12 +105,13 @@ SKIP:
 ALTER TABLE inbox ENABLE ALWAYS TRIGGER guard;
 SELECT pglogical.create_subscription('s', '$dsn{provider}', synchronize_data := false);
 END
-	becomes('SELECT status FROM pglogical.show_subscription_status()', 'replicating', 'pglogical replicates');
+	answer_becomes($node, 'SELECT status FROM pglogical.show_subscription_status()', 'replicating',
+		'pglogical replicates');
 
 	my $replicate = sub {
 		my ($statement, $name) = @_;
 		$token = sql($node, "$statement RETURNING fence_token", 'provider');
-		return becomes('SELECT fence_token FROM inbox', $token, "pglogical: $name passes the guard");
+		return answer_becomes($node, 'SELECT fence_token FROM inbox', $token, "pglogical: $name passes the guard");
 	};
 	my $update = q{UPDATE inbox SET fence_token = zk_xact_lock_acquire('job')};
 	$replicate->(q{INSERT INTO inbox VALUES (1, zk_xact_lock_acquire('job'))}, 'an INSERT');

@@ -4,12 +4,12 @@
 use strict;
 use warnings;
 
-use IPC::Run ();
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes qw(time);
 use ZkRun;
+use ZkPooler qw(has_pgbouncer start_pgbouncer);
 use ZkTest;
 
 chomp(my $share = `@{[ $ENV{PGCONFIG} || 'pg_config' ]} --sharedir`);
@@ -56,8 +56,7 @@ break_idle_holder($tls, 'tls', 'TLS');
 
 SKIP:
 {
-	my ($program) = grep { -x } map { "$_/pgbouncer" } (split /:/, $ENV{PATH}), '/usr/sbin';
-	skip 'no pgbouncer (package pgbouncer)', 1 unless $program;
+	skip 'no pgbouncer (package pgbouncer)', 1 unless has_pgbouncer();
 	my $pool_port = PostgreSQL::Test::Cluster::get_free_port();
 	append_to_file("$directory/pgbouncer.ini", <<"END");
 [databases]
@@ -69,12 +68,10 @@ auth_type = any
 pool_mode = session
 server_tls_sslmode = require
 END
-	my $pooler = IPC::Run::start([ $program, "$directory/pgbouncer.ini" ], '>&', "$directory/pgbouncer.log");
-	poll_until(sub { -S "$directory/.s.PGSQL.$pool_port" }) // die 'pgbouncer does not start';
+	start_pgbouncer($directory, $pool_port);
 	my $address = "host=$directory port=$pool_port dbname=plain";
 	break_idle_holder(connect_to($address), 'pooled', 'PgBouncer');
 	is(connect_to($address)->query('SELECT 1'), 1, 'PgBouncer serves the next client');
-	$pooler->kill_kill;
 }
 
 # The name is converted outside a transaction.

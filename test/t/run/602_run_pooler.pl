@@ -9,13 +9,12 @@ use warnings;
 use Test::More;
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
-use ZkProcess ();
 use ZkRun;
 use ZkSchedules qw(job_server schedule_hourly);
+use ZkPooler qw(has_pgbouncer start_pgbouncer);
 use ZkTest;
 
-my ($program) = grep { -x } map { "$_/pgbouncer" } (split /:/, $ENV{PATH}), '/usr/sbin';
-plan skip_all => 'there is no pgbouncer' unless $program;
+plan skip_all => 'there is no pgbouncer' unless has_pgbouncer();
 
 my $zk = coordinator(tick => 2000)->start;
 my $node = job_server('a', $zk);
@@ -37,9 +36,7 @@ auth_type = trust
 auth_file = $dir/users
 admin_users = $user
 END
-my $pid = ZkProcess::start_kept($dir, "$dir/log", $program, "$dir/pgbouncer.ini");
-END { local $? = $?; if ($pid) { kill 'KILL', $pid; waitpid $pid, 0; } }
-poll_until(sub { -S "$dir/.s.PGSQL.$port" }) // die slurp_file("$dir/log");
+start_pgbouncer($dir, $port);
 
 my $pool = "host=$dir port=$port user=$user dbname=postgres";
 sub connstr { return $pool; }

@@ -13,17 +13,9 @@ $zk->proxy(1, 'keeper');
 my $node = zk_server('a', $zk, conf => 'zklock.session_timeout = 20s');
 my $named = $zk->hosts . ' is ClickHouse Keeper';
 
-sub trouble_becomes
-{
-	my ($pattern, $label) = @_;
-	my $trouble;
-	poll_until(sub { ($trouble = sql($node, 'SELECT trouble FROM zk_session')) =~ $pattern });
-	return like($trouble, $pattern, $label);
-}
-
 sub warnings { return scalar(() = log_since($node, 0) =~ /WARNING: .*zklock: \Q$named\E/g); }
 
-trouble_becomes(qr/^\Q$named\E, on which a lock can have two holders/, 'trouble names it');
+session_becomes($node, 'trouble', qr/^\Q$named\E, on which a lock can have two holders/, 'trouble names it');
 is(sql($node, 'SELECT coordinator_version IS NULL FROM zk_session'), 't', 'it has no version of ZooKeeper');
 
 my $connects = sql($node, 'SELECT connects FROM zk_session');
@@ -31,17 +23,17 @@ $zk->proxy(1, 'cut');
 $node->poll_query_until('postgres', "SELECT connects > $connects FROM zk_session") or die 'no connection';
 my $heartbeats = heartbeats($zk, $node);
 poll_until(sub { heartbeats($zk, $node) >= $heartbeats + 2 }) // die 'no heartbeats';
-trouble_becomes(qr/^\Q$named\E/, 'a new connection does not end that');
+session_becomes($node, 'trouble', qr/^\Q$named\E/, 'a new connection does not end that');
 is(warnings(), 1, 'the log has one warning');
 
 $zk->proxy(1, $_) foreach qw(pass cut);
-trouble_becomes(qr/^$/, 'a ZooKeeper server at the same address ends it');
+session_becomes($node, 'trouble', qr/^$/, 'a ZooKeeper server at the same address ends it');
 
 # A server that closes the connection at the creation of the member node (create2) grants no lease.
 $node->stop;
 $zk->proxy(1, @$_) foreach ['repeat'], [ 'lose_request', 15 ], ['keeper'];
 $node->start;
-trouble_becomes(qr/\Q$named\E/, 'it is named even if no heartbeat succeeds');
+session_becomes($node, 'trouble', qr/\Q$named\E/, 'it is named even if no heartbeat succeeds');
 is(warnings(), 2, 'also in the log');
 
 $node->stop('immediate');
