@@ -72,7 +72,7 @@ sub race
 			foreach my $row (grep { $_->[0] } [ $opt{users}, $field ], [ $opt{cpu}, 'cpu_coordinator' ])
 			{
 				my ($text, $of) = @$row;
-				tell_users("On $product, compared with $peer", $text, figure_of($of, $r->{zklock}), "$peer: " . figure_of($of, $r->{$peer}),
+				tell_users("On $product, compared with $peer", $text, figure_of($of, $r->{zklock}), $peer,
 					[ ratios($r, 'zklock', $peer, $of) ]);
 			}
 		}

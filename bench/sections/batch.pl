@@ -19,7 +19,7 @@ sub measure_children
 	stage('batch', 'orders with children');
 	my $r = take_turns($runs, map { my $way = $_; ($way => sub { return measure_orders($home, $way, ORDERS) }) } qw(together separate));
 	tell_users($heading, 'Move orders with three lines and a payment: CPU time for a row', us($r->{together}{cpu}),
-		'separate calls: ' . us($r->{separate}{cpu}), [ ratios($r, 'together', 'separate', 'cpu') ]);
+		'separate calls', [ ratios($r, 'together', 'separate', 'cpu') ]);
 	return unless $full;
 
 	$r = take_turns($runs, large => sub { return measure_orders($home, 'together', 10 * ORDERS) },
@@ -55,7 +55,7 @@ sub section_batch
 		my ($move, $unsafe) = map { number(1e6 / $r->{$_}{us}) . ' rows/s' } qw(move unsafe);
 		my @ratios = ratios($r, qw(unsafe move seconds));
 		figure("the rate of a move of $name, $where{$way}", "$move, the unsafe statement $unsafe", \@ratios);
-		tell_users($heading, "Move $name, $where{$way}", $move, "the unsafe statement: $unsafe", \@ratios)
+		tell_users($heading, "Move $name, $where{$way}", $move, 'the unsafe statement', \@ratios)
 		  if $shape eq 'guide' || $way eq 'near';
 	}
 	stage('batch', 'copy and purge');
@@ -68,7 +68,7 @@ sub section_batch
 	}
 	$r = $pair->(qw(purge loop), 4 * ROWS);
 	tell_users($heading, 'Purge a row: CPU time', us($r->{purge}{cpu}),
-		'a loop of `DELETE`: ' . us($r->{loop}{cpu}), [ ratios($r, 'purge', 'loop', 'cpu') ]);
+		'a loop of `DELETE`', [ ratios($r, 'purge', 'loop', 'cpu') ]);
 	measure_children($home, $heading);
 
 	foreach my $shape ($full ? qw(guide random) : ())

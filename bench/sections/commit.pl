@@ -66,7 +66,7 @@ sub section_commit
 			  if $apart || $processors == 1;
 		}
 		my $r = $turns->{0};
-		tell_users('Overhead and scaling', 'COMMIT of a transaction that writes and holds a lock', us($r->{with}), 'without a lock: ' . us($r->{without}),
+		tell_users('Overhead and scaling', 'COMMIT of a transaction that writes and holds a lock', us($r->{with}), 'no lock',
 			[ map { $_->{with} / $_->{without} } @{ $r->{all} } ])
 		  if $sort eq 'write';
 	}

@@ -75,7 +75,7 @@ sub measure_held
 	  if $full;
 	figure('the same: acquire and release of another lock',
 		us($r->{full}{median}) . ', none held ' . us($r->{empty}{median}), \@latencies);
-	tell_users('Overhead and scaling', "A free lock while the server holds 8,000 others, on $product", us($r->{full}{median}), 'none held: ' . us($r->{empty}{median}), \@latencies)
+	tell_users('Overhead and scaling', "A free lock while the server holds 8,000 others, on $product", us($r->{full}{median}), 'none held', \@latencies)
 	  if $product eq ensemble($coordinators[0], 1)->product;
 	$_->close foreach @holders;
 	$_->stop foreach $loaded, $empty;

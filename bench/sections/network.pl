@@ -94,7 +94,8 @@ sub section_network
 		$distant->stop;
 	}
 	explain($heading,
-		'All clients connect through a relay, whose echo took ' . us($measured) . '. A handover is the time from the '
+		'All clients connect through a relay, whose echo took ' . sprintf('%.1f ms', $measured / 1000)
+		  . '. A handover is the time from the '
 		  . 'release to the grant. Its waiter has been queued for 150 ms, or for 20 ms with a short hold. For 100 '
 		  . 'locks, zklock calls `zk_locks_acquire`, Curator uses `InterProcessMultiLock`, and Go locks 100 Mutexes.');
 	return;
