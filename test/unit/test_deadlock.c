@@ -370,6 +370,9 @@ tell_there(const char *name)
 /* What the other server tells begins so many ms after our wait. */
 static int	told_after;
 
+/* If set, it changes what the worker has published, before the backend reads that. */
+static void (*after_turn) (void);
+
 /* Wait with the own request for so long: returns the error's code, 0 = none. */
 static int
 wait_for(int ms, const char *told)
@@ -387,6 +390,8 @@ wait_for(int ms, const char *told)
 			if (told != NULL && zkl_now() >= tell_at)
 				tell_there(told);
 			turn();
+			if (after_turn != NULL)
+				after_turn();
 			if (again > zkl_now())
 				usleep(500);
 		}
@@ -465,6 +470,30 @@ test_two_servers(void)
 	CHECK_INT(wait_for(500, "mine"), 0, "the_older_request: leaves it to the younger one");
 }
 
+static void
+stop_counter(void)
+{
+	pg_atomic_write_u64(&zkl_shared->mark, 1);
+}
+
+static void
+change_owner_of_notes(void)
+{
+	for (int i = 0; i < ZKL_DESKS; i++)
+		zkl_desks[i].note.session = PG_INT64_MAX;
+}
+
+/* Both servers publish the waits of a real cycle, but the backend cannot rely on them. */
+static void
+check_no_proof(void (*change) (void), const char *name)
+{
+	begin_cycle();
+	after_turn = change;
+	CHECK_INT(wait_for(1000, "mine"), 0, name);
+	after_turn = NULL;
+	CHECK_INT(wait_for(5000, "mine"), ERRCODE_T_R_DEADLOCK_DETECTED, "without that change, it is a deadlock");
+}
+
 /* Give the mailboxes of the searches to other backends, or free them again. */
 static void
 set_mailboxes(ZklDeskState state)
@@ -508,6 +537,8 @@ main(void)
 {
 	test_one_server();
 	test_two_servers();
+	check_no_proof(stop_counter, "no waits count as newer than the cycle until the coordinator's counter has grown");
+	check_no_proof(change_owner_of_notes, "waits that another session has written do not count");
 	test_busy_mailboxes();
 	stop_server();
 	return check_done();

@@ -359,6 +359,7 @@ static char survivor[ZKL_SURVIVOR_SIZE] __attribute__((aligned(16)));
 static void *memory;
 static ZklSaved saved[SLOTS];
 static uint32_t serial;
+static bool goes_on;			/* the worker was told to continue a session */
 
 static int	timeouts_logged;	/* lines about a timeout that does not apply
 								 * yet */
@@ -472,7 +473,6 @@ start_worker(void)
 		.hosts = "127.0.0.1:2181", .root = "/zk", .server_name = "server", .credentials_file = "",
 		.session_timeout = T, .pid = 1, .nslots = SLOTS, .host = &host, .incarnation = 1
 	};
-	bool		goes_on;
 	ZklTime		until = zkl_now() + ZKL_MS(30000);
 
 	nrequests = first_arrived = narrived = dropped = closed = kicked = 0;
@@ -905,6 +905,67 @@ test_end_is_told_first(void)
 	CHECK(event_of(ZKL_EVENT_ENDED, &event) && event.session == SESSION, "while the end is told");
 	(void) zkl_zookeeper.run(zk);
 	CHECK_INT(closed, 1, "then the session is closed");
+	end();
+}
+
+static void
+test_sessions_that_must_not_continue(void)
+{
+	begin();
+	end();
+	start_worker();
+	CHECK(goes_on && closed == 0 && zk->to_end[0] == '\0', "a new worker continues the session");
+	zk_session_to_end(zk, "It has to.");
+	end();
+	start_worker();
+	CHECK(zk->to_end[0] != '\0', "but it ends one that the previous worker was about to end");
+	end();
+
+	begin();
+	end();
+	((Survivor *) survivor)->incarnation++;
+	start_worker();
+	CHECK(!goes_on && closed == 1, "and it closes a session from before a crash of the server");
+	end();
+}
+
+static void
+test_shorter_lease_is_published(void)
+{
+	ZklEvent	event;
+
+	begin();
+	happen(ZKL_CLIENT_DISCONNECTED);
+	drain();
+	granted = T / 2;
+	happen(ZKL_CLIENT_CONNECTED);
+	(void) zkl_zookeeper.run(zk);
+	CHECK(event_of(ZKL_EVENT_ACKNOWLEDGED, &event) && event.deadline < zkl_now() + T / 2,
+		  "backends learn of a shorter timeout before any heartbeat is answered");
+	end();
+}
+
+/* A new leader has higher zxids, so only the version of the member znode shows the loss. */
+static void
+test_one_lost_write(void)
+{
+	ZklEvent	event;
+	Request    *heartbeat;
+
+	begin();
+	zk->next_heartbeat = 0;
+	(void) zkl_zookeeper.run(zk);
+	answer_all(ZKL_KIND_SET, -1);
+
+	zk->next_heartbeat = 0;
+	(void) zkl_zookeeper.run(zk);
+	heartbeat = request_of(ZKL_KIND_SET, -1);
+	heartbeat->op->mzxid = zk->zxid + 1;
+	heartbeat->op->version = (int) zk->survivor->member_version;
+	arrive(heartbeat->op);
+	heartbeat->op = NULL;
+	zkl_zookeeper.receive(zk);
+	CHECK(event_of(ZKL_EVENT_ENDING, &event), "a repeated version of the member znode ends the session");
 	end();
 }
 
@@ -1346,6 +1407,9 @@ main(void)
 	test_notes();
 	test_notes_of_sessions();
 	test_end_is_told_first();
+	test_sessions_that_must_not_continue();
+	test_shorter_lease_is_published();
+	test_one_lost_write();
 	test_refused_heartbeat();
 	test_throttled_for_long();
 	check_gap(ZKL_MS(3000), 0, T / 32, "one that leaves most of it is waited out");

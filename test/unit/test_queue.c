@@ -253,6 +253,11 @@ test_lost_reply(void)
 	zkl_queue_listed(&queue, ZKL_RC_OK, 2, &l);
 	CHECK_INT(queue.state, ZKL_QUEUE_UNSURE, "absence_without_a_write_proves_nothing");
 
+	send_all(&queue);
+	zkl_queue_probed(&queue, ZKL_RC_THROTTLED, 2);
+	zkl_queue_listed(&queue, ZKL_RC_OK, 2, &l);
+	CHECK_INT(queue.state, ZKL_QUEUE_UNSURE, "nor does absence behind a throttled write");
+
 	/* absent behind a write: but it may still come late */
 	zkl_queue_connected(&queue, 3, SESSION);
 	send_all(&queue);
