@@ -34,12 +34,22 @@ my $copy = q{CALL zk_batch_copy('item', 'true', NULL, NULL, 'late_item', chunk_r
 my $cause = '22012: division by zero';
 my $passed = qr/55000: the deadline of job ".*" has passed/;
 
+# Calls a job, and returns the answer when the release of its lock has reached the coordinator.
+sub attempt
+{
+	my ($session, $name, $command) = @_;
+	my $answer = $session->query(run_due($name, $command));
+	poll_until(sub { $session->query(q{SELECT count(*) FROM zk_locks WHERE state = 'releasing'}) eq '0' })
+	  // die 'the lock is not released';
+	return $answer;
+}
+
 # Stores a job whose tick fails twice on server a. The history would drop the second failure first.
 sub fail_twice
 {
 	my ($name) = @_;
 	$on_a->query(schedule_hourly($name));
-	$on_a->query(run_due($name, $_)) foreach q{SELECT 'x'::int}, 'SELECT 1/0';
+	attempt($on_a, $name, $_) foreach q{SELECT 'x'::int}, 'SELECT 1/0';
 	return;
 }
 
@@ -49,27 +59,27 @@ sub codes { my ($name) = @_; return join ' ', split /\n/, runs($node_b, $name, '
 # Late retries
 fail_twice('night');
 my $failed_at = job($node_b, 'night', 'last_error_at');
-like($_->query(run_due('night', $late)), $passed, 'a late retry fails') foreach $on_a, $on_b, $on_b;
-like($on_b->query(run_due('night', "SELECT zk_job_progress(1); $deadline; $copy")), qr/55000: .*zk_job_add_tick/s,
+like(attempt($_, 'night', $late), $passed, 'a late retry fails') foreach $on_a, $on_b, $on_b;
+like(attempt($on_b, 'night', "SELECT zk_job_progress(1); $deadline; $copy"), qr/55000: .*zk_job_add_tick/s,
 	'so does a late copy, with the same hint');
 is(job($node_b, 'night', 'state, failures, last_error, last_error_at'), "failing|6|a: $cause|$failed_at",
 	'last_error keeps the cause, whichever server calls');
 is(codes('night'), '22012 22P02', 'and so does the history');
 
 $zk->delete(history_path('fail', 'night'));
-$on_b->query(run_due('night', $late));
+attempt($on_b, 'night', $late);
 is(codes('night'), '55000', 'a history that lacks the cause gets the late retry');
 
 # A user's error with the same code and text is no deadline.
 fail_twice('imitated');
-$on_a->query(run_due('imitated',
-	q{DO $$ BEGIN RAISE 'the deadline of job "imitated" has passed' USING ERRCODE = '55000'; END $$}));
+attempt($on_a, 'imitated',
+	q{DO $$ BEGIN RAISE 'the deadline of job "imitated" has passed' USING ERRCODE = '55000'; END $$});
 like(job($node_b, 'imitated', 'last_error'), $passed, 'only the deadline itself keeps the cause');
 
 # A retry that works until its deadline
 fail_twice('cut');
-like($on_a->query(run_due('cut', $copy)), qr/55000: zk_batch_copy has not finished.*copy fewer rows/s, 'a copy is cut');
-$on_a->query(run_due('cut', $late));
+like(attempt($on_a, 'cut', $copy), qr/55000: zk_batch_copy has not finished.*copy fewer rows/s, 'a copy is cut');
+attempt($on_a, 'cut', $late);
 like(job($node_b, 'cut', 'last_error'), qr/^a: $cause; then a: 55000: zk_batch_copy has not finished[^;]*$/,
 	'last_error has both errors');
 like(runs($node_b, 'cut', 'rows_done, error'), qr/\A10\|55000: zk_batch_copy .*; earlier a: $cause\n\|22P02.*\z/,
@@ -90,14 +100,14 @@ is($on_a->query('SELECT count(*) FROM zk_locks WHERE state <> $$releasing$$'), 0
 # The hint, for a name that needs quotes. Server b has the turn, and does not call again.
 my $name = q{it''s 100%s};
 $on_b->query(schedule_hourly($name, q{max_delay => '1 h'}));
-$on_b->query(run_due($name, 'SELECT'));
+attempt($on_b, $name, 'SELECT');
 $on_a->query("SELECT zk_job_add_tick('$name')");
-my ($commands) = $on_a->query(run_due($name, $late =~ s/20 minutes/0/r)) =~ /^HINT: .*: (SELECT .*;)$/m;
+my ($commands) = attempt($on_a, $name, $late =~ s/20 minutes/0/r) =~ /^HINT: .*: (SELECT .*;)$/m;
 like(job($node_a, $name, 'last_error'), $passed, 'a first attempt that is late has its own error');
 is(codes($name), '55000', 'and its own entry');
-is($on_a->query(run_due($name, $late)), 'busy|', 'the other server has the turn');
+is(attempt($on_a, $name, $late), 'busy|', 'the other server has the turn');
 unlike($on_a->query($commands), qr/ERROR/, 'the commands of the hint run');
-like($on_a->query(run_due($name, $late)), qr/^done\|/, 'the added tick starts at once');
+like(attempt($on_a, $name, $late), qr/^done\|/, 'the added tick starts at once');
 like($on_a->query(call_job('unstored', $late)), qr/^HINT: .* wait for the next tick, or set a later deadline\.$/m,
 	'zk_job_run, which runs no added tick, has another hint');
 
@@ -106,7 +116,7 @@ sub remark
 {
 	my ($job, @statements) = @_;
 	$on_a->query(schedule_hourly($job));
-	$on_a->query(run_due($job, join '; ', @statements));
+	attempt($on_a, $job, join '; ', @statements);
 	return runs($node_b, $job, 'outcome, rows_done, error');
 }
 sub purge { my ($condition) = @_; return "CALL zk_batch_purge('item', '$condition', NULL, chunk_rows => 2)"; }
