@@ -112,6 +112,19 @@ foreach my $side (sort keys %node)
 
 	$create->('CREATE TABLE orders (tenant numeric); INSERT INTO orders VALUES (1);', $example);
 	is($attempt->('1', 'UPDATE orders SET tenant = 1.0'), 'ZK004', "$side: an equal key with another name needs that name's token");
+
+	$create->('CREATE TABLE orders (tenant int, day int);', $example =~ s/guard AFTER/guard BEFORE/r);
+	$session->query(q{BEGIN; SELECT zk_fence_check('tenant/1', 1)});
+	is($session->query('INSERT INTO orders VALUES (1, 1); TABLE orders'), '1|1', "$side: BEFORE keeps an INSERT");
+	is($session->query('UPDATE orders SET day = 2; TABLE orders'), '1|2', "$side: and an UPDATE");
+	is($session->query('DELETE FROM orders; TABLE orders'), '', "$side: and a DELETE");
+	$session->query('COMMIT');
+
+	$create->('CREATE TABLE orders (tenant int);', $example);
+	is($attempt->('1', 'INSERT INTO orders VALUES (1)'), 'ok', "$side: a session has planned the function");
+	sql($node{$side}, 'ALTER TABLE "My shop".orders ALTER tenant TYPE bigint');
+	sql($node{$side}, 'ALTER FUNCTION "My shop".tenant_guard STABLE');
+	is($attempt->('1', 'INSERT INTO orders VALUES (1)'), 'ok', "$side: after ALTER FUNCTION, it accepts a new type");
 	$session->quit;
 	$node{$side}->stop;
 }
