@@ -437,6 +437,27 @@ REVOKE ALL ON FUNCTION zk_fence_check(text, bigint) FROM zklock_writer;
 DROP OWNED BY zklock_writer;
 DROP ROLE zklock_writer;
 
-DROP TABLE ledger, inbox, line, later;
+-- A guard by a key: each tenant's rows need the token of that tenant's lock.
+CREATE TABLE orders (tenant int, item text);
+CREATE TRIGGER guard AFTER INSERT OR UPDATE OR DELETE ON orders
+	FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('tenant/', 'tenant', 'key');
+BEGIN;
+SELECT zk_fence_check('tenant/1', zk_xact_lock_acquire('tenant/1'));
+INSERT INTO orders VALUES (1, 'tea');
+SELECT outcome($$INSERT INTO orders VALUES (2, 'coffee')$$);
+SELECT outcome($$INSERT INTO orders VALUES (NULL, 'coffee')$$);
+-- A change of the key needs both tokens.
+SELECT outcome('UPDATE orders SET tenant = 2');
+SELECT zk_fence_check('tenant/2', zk_xact_lock_acquire('tenant/2'));
+UPDATE orders SET tenant = 2;
+COMMIT;
+DELETE FROM orders;
+SELECT * FROM orders;
+-- The hint corrects a wrong declaration.
+CREATE OR REPLACE TRIGGER guard BEFORE INSERT ON orders
+	FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('tenant/', 'tenant', 'key');
+SELECT outcome($$INSERT INTO orders VALUES (1, 'tea')$$);
+
+DROP TABLE ledger, inbox, line, later, orders;
 DROP FUNCTION guard_outcome(text, text);
 DROP FUNCTION outcome(text);

@@ -13,3 +13,6 @@ EXCEPTION WHEN undefined_function THEN
 		HINT = 'Restart the server, and repeat the update. If the server does not preload zklock, a new connection is enough.';
 END $$;
 DROP FUNCTION @extschema@.zk_library_1_11();
+
+COMMENT ON FUNCTION @extschema@.zk_fence_guard() IS
+'trigger that rejects writes without a current fencing token: zk_fence_guard(resource [, token_column [, ''checked'']]) or zk_fence_guard(prefix, key_column, ''key'')';

@@ -30,7 +30,7 @@ install_target($node{file});
 my @sides = qw(file extension);
 my @resources = qw(a b);
 my @levels = ('READ COMMITTED', 'REPEATABLE READ', 'SERIALIZABLE');
-my @tables = map { ("statement_$_", "row_$_", "column_$_", "checked_$_") } @resources;
+my @tables = map { ("statement_$_", "row_$_", "column_$_", "checked_$_", "key_$_") } @resources;
 my (%observer, %session);
 foreach my $side (@sides)
 {
@@ -39,10 +39,13 @@ CREATE TABLE statement_$_ (who int, token bigint);
 CREATE TABLE row_$_ (LIKE statement_$_);
 CREATE TABLE column_$_ (LIKE statement_$_);
 CREATE TABLE checked_$_ (LIKE statement_$_);
-CREATE TRIGGER guard BEFORE INSERT OR UPDATE OR DELETE ON statement_$_ FOR EACH STATEMENT EXECUTE FUNCTION zk_fence_guard('$_');
-CREATE TRIGGER guard AFTER INSERT OR UPDATE OR DELETE ON row_$_ FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('$_');
-CREATE TRIGGER guard BEFORE INSERT OR UPDATE ON column_$_ FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('$_', 'token');
-CREATE TRIGGER guard BEFORE INSERT OR UPDATE ON checked_$_ FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('$_', 'token', 'checked');
+CREATE TABLE key_$_ (LIKE statement_$_, name text DEFAULT '$_');
+CREATE TRIGGER guard AFTER INSERT OR UPDATE OR DELETE ON key_$_
+	FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('r/', 'name', 'key');
+CREATE TRIGGER guard BEFORE INSERT OR UPDATE OR DELETE ON statement_$_ FOR EACH STATEMENT EXECUTE FUNCTION zk_fence_guard('r/$_');
+CREATE TRIGGER guard AFTER INSERT OR UPDATE OR DELETE ON row_$_ FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('r/$_');
+CREATE TRIGGER guard BEFORE INSERT OR UPDATE ON column_$_ FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('r/$_', 'token');
+CREATE TRIGGER guard BEFORE INSERT OR UPDATE ON checked_$_ FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('r/$_', 'token', 'checked');
 END
 	$observer{$side} = ZkTest::Session->new($node{$side});
 	$session{$side} = [ map { ZkTest::Session->new($node{$side}) } 0, 1 ];
@@ -160,19 +163,19 @@ sub random_operation
 	my $token = $newest{$resource} + pick(-1, 0, 0, 0, 0, 1, 1);
 	$newest{$resource} = $token if $token > $newest{$resource};
 	my $tick = sprintf q{'2020-01-%02d'}, 1 + rand(1 + $step / 3);
-	my $table = pick(qw(statement row)) . "_$resource";
+	my $table = pick(qw(statement row key)) . "_$resource";
 	my $stamped = pick(qw(column column checked)) . "_$resource";
 	my @choices = (
-		({ sql => "SELECT zk_fence_check('$resource', $token)", presents => $token }) x 4,
-		({ sql => "SELECT zk_fence_once('$resource', $tick, $token)", presents => $token }) x 2,
-		{ sql => "SELECT (SELECT count(*) FROM $table) WHERE zk_fence_once('$resource', $tick, $token) IS NOT NULL", presents => $token },
-		{ sql => "DO \$\$ BEGIN PERFORM zk_fence_check('$resource', $token); END \$\$", presents => $token },
-		{ sql => "INSERT INTO zk_fence_remote VALUES ('$resource', $token, $tick) RETURNING passed", presents => $token },
-		{ sql => "INSERT INTO zk_fence_remote VALUES ('$resource', $token, NULL, " . pick(qw(true true false NULL)) . ') RETURNING passed', presents => $token },
-		{ sql => "SELECT zk_fence_require('$resource')" },
-		{ sql => "SELECT zk_fence_once_last('$resource')", reads => 1 },
-		{ sql => "SELECT tick FROM zk_fence_remote WHERE resource = '$resource'", reads => 1 },
-		pick({ sql => "SELECT zk_fence_reset('$resource', $token)", presents => 0 }, { sql => "SELECT zk_fence_once_reset('$resource', " . pick($tick, 'NULL') . ')' }),
+		({ sql => "SELECT zk_fence_check('r/$resource', $token)", presents => $token }) x 4,
+		({ sql => "SELECT zk_fence_once('r/$resource', $tick, $token)", presents => $token }) x 2,
+		{ sql => "SELECT (SELECT count(*) FROM $table) WHERE zk_fence_once('r/$resource', $tick, $token) IS NOT NULL", presents => $token },
+		{ sql => "DO \$\$ BEGIN PERFORM zk_fence_check('r/$resource', $token); END \$\$", presents => $token },
+		{ sql => "INSERT INTO zk_fence_remote VALUES ('r/$resource', $token, $tick) RETURNING passed", presents => $token },
+		{ sql => "INSERT INTO zk_fence_remote VALUES ('r/$resource', $token, NULL, " . pick(qw(true true false NULL)) . ') RETURNING passed', presents => $token },
+		{ sql => "SELECT zk_fence_require('r/$resource')" },
+		{ sql => "SELECT zk_fence_once_last('r/$resource')", reads => 1 },
+		{ sql => "SELECT tick FROM zk_fence_remote WHERE resource = 'r/$resource'", reads => 1 },
+		pick({ sql => "SELECT zk_fence_reset('r/$resource', $token)", presents => 0 }, { sql => "SELECT zk_fence_once_reset('r/$resource', " . pick($tick, 'NULL') . ')' }),
 		({ sql => "INSERT INTO $table SELECT $who, count(*) FROM $table RETURNING token" }) x 2,
 		{ sql => pick("UPDATE $table SET token = token + 1", "DELETE FROM $table") . " WHERE who = $who" },
 		({ sql => "INSERT INTO $stamped VALUES ($who, $token), ($who, " . pick($token, $token, $token + 1, 'NULL') . ')' }) x 2,
@@ -296,7 +299,7 @@ foreach my $name (@names)
 }
 same_outcome("read-only: $_", "SET TRANSACTION READ ONLY; SELECT $_")
   foreach q{zk_fence_check('a', 1)}, q{zk_fence_once('a', now(), 1)}, q{zk_fence_once_last('a')}, q{zk_fence_reset('a')}, q{zk_fence_once_reset('a')};
-same_outcome($_, $_) foreach 'DELETE FROM zk_fence_remote', 'UPDATE zk_fence_remote SET tick = NULL', q{SELECT zk_fence_reset('a'); INSERT INTO column_a VALUES (0, 0)},
+same_outcome($_, $_) foreach 'DELETE FROM zk_fence_remote', 'UPDATE zk_fence_remote SET tick = NULL', q{SELECT zk_fence_reset('r/a'); INSERT INTO column_a VALUES (0, 0)},
   map { ("SELECT zk_grant($_)", "SELECT zk_revoke($_)") } q{'public', 'fence'}, q{'nobody', 'fence'}, q{'pg_monitor', 'all'}, q{NULL, 'fence'}, q{'pg_monitor', NULL};
 
 my $table = q{CREATE DOMAIN token AS bigint; CREATE TABLE t (n bigint, i int, d token, "a ""b" bigint, g bigint GENERATED ALWAYS AS (n) STORED);
@@ -314,6 +317,13 @@ foreach my $arguments (q{'a', 'n'}, q{'a', 'n', 'checked'})
 	my $guarded = "$table; INSERT INTO t VALUES (2); CREATE TRIGGER g BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION zk_fence_guard($arguments)";
 	like(same_outcome("($arguments): an UPDATE keeps the presented token", "$guarded; UPDATE t SET i = 7 WHERE n = 2 RETURNING i"), qr/^\s*7$/, 'which passes');
 	is(same_outcome("($arguments): an UPDATE keeps another token", "$guarded; UPDATE t SET i = 7 WHERE n = 1"), 'error ZK004', 'which is refused');
+}
+foreach my $column (qw(n i d g N ctid row_to_json text), 'a "b')
+{
+	my $guarded = "$table; SELECT zk_fence_check('a/1', 1); CREATE TRIGGER g AFTER INSERT OR UPDATE OR DELETE ON t "
+	  . "FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('a/', '$column', 'key')";
+	same_outcome("the key $column: $_", "$guarded; $_; TABLE t")
+	  foreach 'INSERT INTO t VALUES (1, 2)', 'UPDATE t SET n = 2, d = NULL', 'DELETE FROM t';
 }
 my $view = "$table; CREATE VIEW v AS TABLE t; CREATE TRIGGER i INSTEAD OF INSERT ON v FOR EACH ROW EXECUTE FUNCTION";
 is(same_outcome("a view with $_->[0]", "$view $_->[0]; INSERT INTO v VALUES (2)"), "error $_->[1]", 'which is refused')

@@ -227,6 +227,18 @@ END
 my %result = (n => qr/\A\z/, c => qr/\A\z/, b => qr/42804/, computed => qr/42703/, 'n FROM trap.spring() --' => qr/42703/);
 like(as('visitor', "BEGIN; CREATE TRIGGER g BEFORE INSERT OR UPDATE ON t FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('t', '$_');
 	INSERT INTO t VALUES ('1', 1, 1); UPDATE t SET n = 2, c = 2; ROLLBACK"), $result{$_}, "the guard of column $_ runs no cast or check") foreach sort keys %result;
+foreach my $column (sort keys %result)
+{
+	like(as('visitor', <<"END"), $result{$column}, "nor does the guard by the key $column");
+BEGIN;
+CREATE TRIGGER g AFTER INSERT OR UPDATE OR DELETE ON t
+	FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('t/', '$column', 'key');
+SELECT zk_fence_check('t/1', 1);
+INSERT INTO t VALUES ('1', 1, 1);
+DELETE FROM t;
+ROLLBACK
+END
+}
 
 my $maintainer = ZkTest::Session->new($node, database => $db);
 must('visitor', q{CREATE TABLE strict (n bigint); CREATE TRIGGER g BEFORE INSERT ON strict FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('r', 'n', 'checked')});
