@@ -65,7 +65,8 @@ sub wal_of_copy
 	return sql($node, "SELECT round((pg_current_wal_insert_lsn() - '$start') / 20000)");
 }
 my %wal = map { ($_ => wal_of_copy($_)) } qw(none before after);
-my ($plain, $guarded) = slurp_file('doc/fencing-rules.md') =~ /WAL\sfrom\s(\d+)\sto\s(\d+)\sbytes/ or die 'no figures';
+my $costs = slurp_file('src/backend/fence/README.md');
+my ($plain, $guarded) = $costs =~ /WAL\sfrom\s(\d+)\sto\s(\d+)\sbytes/ or die 'no figures';
 cmp_ok(abs($wal{none} - $plain), '<=', 2, "COPY writes $wal{none} bytes of WAL for each row");
 cmp_ok(abs($wal{before} - $guarded), '<=', 2, "with a BEFORE row guard, it writes $wal{before}");
 cmp_ok(abs($wal{after} - $plain), '<=', 2, "with an AFTER guard, it writes $wal{after}");

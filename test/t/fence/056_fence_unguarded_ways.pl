@@ -1,5 +1,5 @@
-# Each way to write to a guarded table, and which guard sees it: the table "Which statements"
-# in doc/fencing-rules.md, cell by cell. "yes": without a token the write is refused; "no": it goes
+# Each way to write to a guarded table, and which guard sees it: the section "Which statements"
+# in doc/fencing-rules.md, case by case. "yes": without a token the write is refused; "no": it goes
 # through, which is as documented as the rest.
 #
 # Either coordinator will do.
