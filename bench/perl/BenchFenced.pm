@@ -57,10 +57,12 @@ sub start_fenced
 	$server{without_worker}->query('CREATE EXTENSION zklock');
 	$_->query(join('', map { "CREATE TABLE $_ (tenant int, token bigint);" } qw(unguarded journal invoice orders)) . <<'END') foreach values %server;
 CREATE TRIGGER guard BEFORE INSERT ON journal FOR EACH STATEMENT EXECUTE FUNCTION zk_fence_guard('tenant/1');
-CREATE TRIGGER guard BEFORE INSERT ON invoice FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('tenant/1', 'token')
+CREATE TRIGGER guard BEFORE INSERT ON invoice FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('tenant/1', 'token');
+CREATE TRIGGER guard AFTER INSERT OR UPDATE OR DELETE ON orders
+	FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('tenant/', 'tenant', 'key')
 END
 	my $holder = delete $server{holder};
-	$holder->query('CREATE EXTENSION postgres_fdw; CREATE EXTENSION dblink;' . BenchServer::slurp('doc/examples/tenant_guard.sql'));
+	$holder->query('CREATE EXTENSION postgres_fdw; CREATE EXTENSION dblink');
 	$holder->query(<<"END") foreach keys %server;
 CREATE SERVER $_ FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '$work', port '${\ $server{$_}->port}', dbname 'postgres');
 CREATE USER MAPPING FOR CURRENT_USER SERVER $_ OPTIONS (user 'postgres');

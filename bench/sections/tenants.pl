@@ -1,4 +1,4 @@
-# tenants - many rows under both forms of the guard for each tenant, beside a table without a guard
+# tenants - many rows under each form of the guard for each tenant, beside a table without a guard
 #
 # Copyright (c) 2026, zklock developers
 
@@ -15,6 +15,13 @@ use constant TENANT_ROWS => 10_000;
 
 my @examples = qw(tenant_guard tenant_guard_bulk);
 
+# The label, the guarded table, and the table that it is compared with
+my @guards = (
+	[ 'a guard by a key', 'by_key', 'unguarded' ],
+	[ 'a guard by a key, four partitions', 'by_key_parts', 'unguarded_parts' ],
+	map { [ "$_.sql", $_, 'unguarded' ] } @examples);
+my @tables = ((map { $_->[1] } @guards), qw(unguarded unguarded_parts));
+
 # Installs one kind of target in a schema of that name. Each example guards a table that is named after it.
 sub install_tenants
 {
@@ -22,6 +29,17 @@ sub install_tenants
 	my $install = $form eq 'file' ? BenchServer::slurp('sql/zklock-target.sql') : 'CREATE EXTENSION zklock;';
 	$server->query("CREATE SCHEMA $form; SET search_path = $form; $install");
 	$server->query('CREATE TABLE unguarded (tenant int, item text)');
+	$server->query('CREATE TABLE by_key (LIKE unguarded)');
+	foreach my $table (qw(unguarded_parts by_key_parts))
+	{
+		$server->query("CREATE TABLE $table (LIKE unguarded) PARTITION BY HASH (tenant)");
+		$server->query("CREATE TABLE $table$_ PARTITION OF $table FOR VALUES WITH (MODULUS 4, REMAINDER $_)")
+		  foreach 0 .. 3;
+	}
+	$server->query(<<"END") foreach qw(by_key by_key_parts);
+CREATE TRIGGER guard AFTER INSERT OR UPDATE OR DELETE ON $_
+	FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('tenant/', 'tenant', 'key')
+END
 	foreach my $example (@examples)
 	{
 		my $guard = BenchServer::slurp("doc/examples/$example.sql") =~ s/\bpublic[.]/$form./gr;
@@ -69,11 +87,12 @@ sub section_tenants
 			my ($table) = @_;
 			return sub { return write_tenants($server, $form, $table, @_) };
 		};
-		my $r = take_turns($runs, map { $_ => $writer->($_) } @examples, 'unguarded');
-		foreach my $example (@examples)
+		my $r = take_turns($runs, map { $_ => $writer->($_) } @tables);
+		foreach my $guard (@guards)
 		{
-			tell_in_grid($heading, "`$_`, $example.sql", $column{$form}, us($r->{$example}{$_}),
-				[ ratios($r, $example, 'unguarded', $_) ])
+			my ($label, $table, $unguarded) = @$guard;
+			tell_in_grid($heading, "`$_`, $label", $column{$form}, us($r->{$table}{$_}),
+				[ ratios($r, $table, $unguarded, $_) ])
 			  foreach qw(INSERT UPDATE);
 		}
 	}
