@@ -7,6 +7,9 @@
 # At most one family is *flawed*: something in the source or the destination must keep it from moving. The write
 # concerns other families.
 #
+# A table can have *further keys* to earlier tables. A row *connects* two families if such a key leads to another
+# family than its own. Two families can be connected from the start, and the write can connect two others.
+#
 # Copyright (c) 2026, zklock developers
 
 package ZkFamilyCases;
@@ -16,11 +19,11 @@ use warnings;
 
 use Digest::MD5 qw(md5);
 use Exporter 'import';
-use List::Util qw(shuffle);
+use List::Util qw(any shuffle);
 use ZkBatchTables qw(generate_key own_types pick);
 use ZkFamilyRig qw(row_trigger);
 
-our @EXPORT_OK = qw(generate_family_case members_query);
+our @EXPORT_OK = qw(generate_family_case members_query connected_query);
 
 use constant FAMILIES => 6;
 
@@ -42,12 +45,14 @@ sub refers
 #	name, parent
 #	own			the columns of its key that follow from its serial number
 #	tie			the columns of its foreign key, which can be a part of its key
+#	is_required	those columns are NOT NULL
+#	further		its further keys. Each has a "parent", a "tie", an "action" and a "timing", as a table does
 #	key
 #	referenced	the columns to which its children refer: the key, or the serial number
 #	rows		for each serial number, that of the parent and of the family. A row without a parent has 0
 sub generate_table
 {
-	my ($number, $parent) = @_;
+	my ($number, $parent, @earlier) = @_;
 	my %table = (name => "t$number", parent => $parent, own => [ generate_key(pick(1, 1, 2)) ], tie => []);
 	if ($parent)
 	{
@@ -58,33 +63,63 @@ sub generate_table
 	}
 	$table{is_identified} = $parent && $table{action} ne 'SET NULL' && chance(0.3);
 	$table{key} = [ $table{is_identified} ? @{ $table{tie} } : (), @{ $table{own} } ];
+	my $further = $parent && $table{action} ne 'SET NULL' ? pick(0, 0, 0, 1, 1, 2) : 0;
+	$table{is_required} = $table{is_identified} || $further && chance(0.95);
 	$table{is_partitioned} = chance(0.2);
 	$table{has_numbers} = !$table{is_partitioned} && chance(0.15);
 	$table{referenced} = $table{has_numbers} ? [ { name => 'serial_number', type => 'int' } ] : $table{key};
 
 	my @parents = $parent ? sort { $a <=> $b } keys %{ $parent->{rows} } : ();
 	@parents = shuffle map { ($_) x pick(0, 1, 1, 2, $parent->{parent} ? 1 : 3) } @parents;
-	push @parents, 0 if $parent && !$table{is_identified} && chance(0.2);
+	push @parents, 0 if $parent && !$table{is_required} && chance(0.2);
 	$table{rows} = { map { ($_ => { family => $_ }) } $parent ? () : 1 .. FAMILIES };
 	$table{rows}{ $_ + 1 } = { parent => $parents[$_],
 		family => $parents[$_] && $parent->{rows}{ $parents[$_] }{family} }
 	  foreach 0 .. $#parents;
+	$table{further} = [ map { generate_further_key(\%table, $_, pick(@earlier)) } 1 .. $further ];
 	return \%table;
 }
+
+# The key's "targets" map the serial numbers of most rows to that of a row in the same family. The others have nulls.
+sub generate_further_key
+{
+	my ($table, $number, $parent) = @_;
+	my @types = map { $_->{type} } @{ $parent->{referenced} };
+	my %key = (parent => $parent, timing => pick('', '', 'INITIALLY DEFERRED'));
+	$key{tie} = [ map { { name => "further${number}_$_", type => $types[$_] } } 0 .. $#types ];
+	$key{action} = pick(($table->{action}) x 5, 'SET NULL', 'SET NULL', 'NO ACTION', 'CASCADE');
+	foreach my $row (grep { chance(0.8) } rows_in($table, 1 .. FAMILIES))
+	{
+		$key{targets}{$row} = pick(rows_in($parent, $table->{rows}{$row}{family}));
+	}
+	return \%key;
+}
+
+sub further_columns_of { my ($table) = @_; return map { @{ $_->{tie} } } @{ $table->{further} }; }
 
 # Returns the generated columns of a table.
 sub columns_of { my ($table) = @_; return (@{ $table->{own} }, @{ $table->{tie} }); }
 
+# Returns the definition of a table's tie, or of a further key. $options replaces its action and its timing.
+sub foreign_key
+{
+	my ($key, $options) = @_;
+	return sprintf 'FOREIGN KEY (%s) REFERENCES ~%s (%s) ON UPDATE CASCADE %s', names_of($key->{tie}),
+	  $key->{parent}{name}, names_of($key->{parent}{referenced}), $options // "ON DELETE $key->{action} $key->{timing}";
+}
+
 # Returns the statements that create a table. "~" stands for the prefix of the names.
 sub definition
 {
-	my ($table, $is_partitioned, $action) = @_;
+	my ($table, $is_partitioned, $has_keys, $options) = @_;
 	my $name = "~$table->{name}";
+	my $required = $table->{is_required} ? 'NOT NULL' : '';
 	my @items = shuffle 'serial_number int', 'amount int', 'filler text',
-		map { "$_->{name} $_->{type}" } columns_of($table);
+		(map { "$_->{name} $_->{type} $required" } columns_of($table)),
+		(map { "$_->{name} $_->{type}" } further_columns_of($table));
 	push @items, 'PRIMARY KEY (' . names_of($table->{key}) . ')', $table->{has_numbers} ? 'UNIQUE (serial_number)' : ();
-	push @items, sprintf 'FOREIGN KEY (%s) REFERENCES ~%s (%s) ON UPDATE CASCADE %s', names_of($table->{tie}),
-	  $table->{parent}{name}, names_of($table->{parent}{referenced}), $action if $table->{parent} && defined $action;
+	push @items, shuffle map { foreign_key($_, $options) } $table, @{ $table->{further} }
+	  if $table->{parent} && $has_keys;
 	my $create = "CREATE TABLE $name (" . join(', ', @items) . ')';
 	return "$create;" if !$is_partitioned;
 	return "$create PARTITION BY HASH ($table->{own}[0]{name});"
@@ -120,31 +155,74 @@ sub rows_in
 	return @rows;
 }
 
+# Returns the statement that sets a table's tie or further key. It takes pairs, as insertion() does.
+sub pointing
+{
+	my ($table, $key, @rows) = @_;
+	return '' if !@rows;
+	my ($columns, $values) = (names_of($key->{tie}), names_of($key->{parent}{referenced}, 'p'));
+	my $pairs = join ', ', map { "($_->[0], $_->[1])" } @rows;
+	return "UPDATE ~$table->{name} c SET ($columns) = ROW($values) FROM ~$key->{parent}{name} p
+		WHERE (c.serial_number, p.serial_number) IN ($pairs)";
+}
+
 sub insert_families
 {
 	my ($tables, @families) = @_;
 	my $statements = '';
 	foreach my $table (@$tables)
 	{
-		$statements .= insertion($table, map { [ $_, $table->{rows}{$_}{parent} ] } rows_in($table, @families)) . ';';
+		my @rows = rows_in($table, @families);
+		$statements .= insertion($table, map { [ $_, $table->{rows}{$_}{parent} ] } @rows) . ';';
+		foreach my $key (@{ $table->{further} })
+		{
+			$statements .= pointing($table, $key, grep { $_->[1] } map { [ $_, $key->{targets}{$_} ] } @rows) . ';';
+		}
 	}
 	return $statements;
 }
 
-# members_query($case, $prefix): a query for read_families(). It follows the foreign keys of each row.
+# Returns a FROM list that joins a table with its ancestors, up to t0.
+sub with_ancestors
+{
+	my ($table, $prefix) = @_;
+	my $from = "$prefix$table->{name} $table->{name}";
+	for (my $child = $table; $child->{parent}; $child = $child->{parent})
+	{
+		my $parent = $child->{parent}{name};
+		$from .= " LEFT JOIN $prefix$parent $parent ON " . refers($child, $child->{name}, $parent);
+	}
+	return $from;
+}
+
+# connected_query($case): a query for the numbers of the source's connected families.
+sub connected_query
+{
+	my ($case) = @_;
+	my @selects = ('SELECT 0 WHERE false');
+	foreach my $table (@{ $case->{tables} })
+	{
+		foreach my $key (@{ $table->{further} })
+		{
+			my ($rows, $targets) =
+			  map { "SELECT $_->{name}.*, t0.serial_number AS root FROM " . with_ancestors($_, '') }
+			  $table, $key->{parent};
+			push @selects, "SELECT unnest(ARRAY[c.root, p.root]) FROM ($rows) c, ($targets) p
+				WHERE c.root <> p.root AND " . refers($key, 'c', 'p');
+		}
+	}
+	return join ' UNION ', @selects;
+}
+
+# members_query($case, $prefix): a query for read_families(). It follows the ties of each row.
 sub members_query
 {
 	my ($case, $prefix) = @_;
 	my @selects;
 	foreach my $table (@{ $case->{tables} })
 	{
-		my $from = "$prefix$table->{name} $table->{name}";
-		for (my $child = $table; $child->{parent}; $child = $child->{parent})
-		{
-			my $parent = $child->{parent}{name};
-			$from .= " LEFT JOIN $prefix$parent $parent ON " . refers($child, $child->{name}, $parent);
-		}
-		my $values = names_of([ columns_of($table) ], $table->{name});
+		my $from = with_ancestors($table, $prefix);
+		my $values = names_of([ columns_of($table), further_columns_of($table) ], $table->{name});
 		my $name = $table->{name};
 		push @selects, "SELECT t0.serial_number,
 			concat_ws(' ', '$name', $name.serial_number, $name.amount, md5(ROW($values, $name.filler)::text))
@@ -284,7 +362,42 @@ sub add_flaw
 	return "$kind in $table->{name} of family $family";
 }
 
-# The write returns a row if it has an effect. It concerns a row of the first family, and can move that to the second.
+# Returns a statement that points a further key of one family at another family, or nothing if no key fits.
+sub connection
+{
+	my ($case, $family, $other) = @_;
+	my @statements;
+	foreach my $table (grep { rows_in($_, $family) } @{ $case->{tables} })
+	{
+		foreach my $key (grep { rows_in($_->{parent}, $other) } @{ $table->{further} })
+		{
+			my @pair = (pick(rows_in($table, $family)), pick(rows_in($key->{parent}, $other)));
+			push @statements, pointing($table, $key, \@pair) =~ s/~//gr;
+		}
+	}
+	return @statements ? pick(@statements) : ();
+}
+
+sub add_connection
+{
+	my ($case, $family, $other) = @_;
+	my ($statement) = connection($case, $family, $other) or return;
+	$case->{source} .= "$statement;";
+	return "family $family refers to family $other";
+}
+
+# Must the move refuse the list because of this table's keys? Each generated trigger of the source is one for DELETE.
+sub is_refused
+{
+	my ($case, $table) = @_;
+	return 0 if !@{ $table->{further} };
+	return 1 if !$table->{is_required};
+	my $actions = join ' ', map { $_->{action} } $table, @{ $table->{further} };
+	return $actions =~ /CASCADE/ && $actions =~ /NO ACTION|RESTRICT/ && $case->{source} =~ /TRIGGER/;
+}
+
+# The write returns a row if it has an effect. It concerns a row of the first family, and can move that to the second,
+# or connect it with the second.
 sub choose_write
 {
 	my ($case, $family, $other) = @_;
@@ -302,18 +415,19 @@ sub choose_write
 	{
 		$writes{'adds a child to'} = insertion($child, [ NEW_ROW, $row ]) =~ s/~//gr . ' RETURNING 1';
 	}
-	elsif ($table->{parent})
+	elsif ($table->{parent} && !any { $_->{parent} == $table } map { @{ $_->{further} } } @{ $case->{tables} })
 	{
 		$writes{deletes} = "DELETE FROM $table->{name} WHERE $target RETURNING 1";
 	}
 	if (my $parent = $table->{parent} && pick(rows_in($table->{parent}, $other)))
 	{
-		$writes{moves} = sprintf 'UPDATE %s SET (%s) = ROW(%s) FROM %s p WHERE p.serial_number = %d AND %s RETURNING 1',
-		  $table->{name}, names_of($table->{tie}), names_of($table->{parent}{referenced}, 'p'), $table->{parent}{name},
-			$parent, $target;
+		$writes{moves} = pointing($table, $table, [ $row, $parent ]) =~ s/~//gr . ' RETURNING 1';
 	}
-	my $kind = pick(sort(keys %writes), grep { $writes{$_} } 'moves', 'adds a child to');
-	$case->{write} = { kind => $kind, sql => $writes{$kind}, families => [ $family, $kind eq 'moves' ? $other : () ] };
+	$writes{connects} = "$_ RETURNING 1" foreach connection($case, $family, $other);
+	my $kind = pick(sort(keys %writes), grep { $writes{$_} } 'moves', 'adds a child to', 'connects');
+	my @families = ($family, $kind =~ /moves|connects/ ? $other : ());
+	$case->{write} = { kind => $kind, sql => $writes{$kind}, families => \@families };
+	return "the application connects family $family with $other" if $kind eq 'connects';
 	return "the application $kind row $row of $table->{name}";
 }
 
@@ -346,6 +460,7 @@ sub choose_timing
 #	source, destination		the statements that create and fill the tables
 #	where, chunk_rows		arguments of the move
 #	flawed, flaw			the flawed family, and the cause
+#	is_refused				the move must refuse the list of tables
 #	other_table				an unlisted table, which must not change
 #	audits					for each side, the table whose deleted or inserted rows a trigger notes in "audit"
 #	write					its "kind", its "sql", and the "families" that it concerns
@@ -361,25 +476,26 @@ sub generate_family_case
 	$case{prefix} = $case{from} eq $case{to} || chance(0.2) ? 'old_' : '';
 
 	my @tables = generate_table(0);
-	push @tables, generate_table($_, pick(@tables, $tables[-1])) foreach 1 .. pick(1, 1, 2, 2, 3, 4);
+	push @tables, generate_table($_, pick(@tables, $tables[-1]), @tables) foreach 1 .. pick(1, 1, 2, 2, 3, 4);
 	pick(@tables)->{is_wide} = 1 if chance(0.06);
 	$case{tables} = \@tables;
 	$case{source} = own_types() . ';'
-	  . join('',
-		map { definition($_, $_->{is_partitioned}, $_->{parent} && "ON DELETE $_->{action} $_->{timing}") } @tables)
+	  . join('', map { definition($_, $_->{is_partitioned}, 1) } @tables)
 	  . insert_families(\@tables, 0 .. FAMILIES);
 	my $keys = pick(undef, '', '', 'INITIALLY DEFERRED');
 	$case{destination} = ($case{from} eq $case{to} ? '' : own_types() . ';')
-	  . join '', map { definition($_, !$_->{has_numbers} && chance(0.1), $keys) } @tables;
+	  . join '', map { definition($_, !$_->{has_numbers} && chance(0.1), defined $keys, $keys) } @tables;
 
 	# An interrupted move has left one family in both databases, or a copy has left its parent.
-	my ($first, $second, $flawed, $copied) = shuffle 1 .. FAMILIES;
+	my ($first, $second, $flawed, $copied, @connected) = shuffle 1 .. FAMILIES;
 	my @labels = ("$case{from} to $case{to}", join ' ',
-		map { "$_->{name}<$_->{parent}{name}" } @tables[ 1 .. $#tables ]);
+		map { "$_->{name}<" . join '+', map { $_->{parent}{name} } $_, @{ $_->{further} } } @tables[ 1 .. $#tables ]);
 	$case{destination} .= insert_families(chance(0.7) ? \@tables : [ $tables[0] ], $copied) if chance(0.25);
 	push @labels, choose_condition(\%case);
+	push @labels, add_connection(\%case, @connected) if chance(0.5);
 	push @labels, add_flaw(\%case, $flawed) if chance(0.35);
 	push @labels, add_triggers(\%case), choose_write(\%case, $first, $second), choose_timing(\%case);
+	$case{is_refused} = any { is_refused(\%case, $_) } @tables;
 	$case{label} = join ', ', @labels;
 	$case{source} =~ s/~(?=t\d)//g;
 	$case{destination} =~ s/~(?=t\d|audit)/$case{prefix}/g;

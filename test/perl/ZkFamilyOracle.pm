@@ -2,13 +2,14 @@
 #
 # - After a call, each family is whole and unchanged in one database. A row without a family stays.
 # - A family moves only if it meets the condition when the batch has locked it, and has no flaw.
-# - A family that meets the condition stays only for a flaw, or because the application has locked a member.
+# - Connected families stay. If the list of tables is refused, all families stay.
+# - Any other family that meets the condition stays only for a flaw, or because the application has locked a member.
 # - A write of the application precedes the move of its families, or finds that one of them is gone.
 # - The destination keeps the rows that it had.
 # - The messages count what has moved and what has stayed.
 #
 # A *state* has the "families" of the source, as read_families() returns them, and the set of those that are "due"
-# because they meet the condition.
+# because they meet the condition. It also has the set of those that are "connected".
 #
 # Copyright (c) 2026, zklock developers
 
@@ -24,12 +25,20 @@ our @EXPORT_OK = qw(judge_call);
 
 sub rows_of { my ($families, $number) = @_; return join ', ', @{ $families->{$number} // [] }; }
 
+# Is the family a bad row in this state?
+sub is_bad
+{
+	my ($case, $state, $number) = @_;
+	return $number == ($case->{flawed} // 0) || $state->{connected}{$number};
+}
+
 # Returns "moves", "stays" or "either" for one family.
 sub fate_of
 {
 	my ($case, $call, $number) = @_;
 	my $is_concerned = any { $_ == $number } @{ $case->{write}{families} };
-	return 'stays' if !$call->{written}{due}{$number} || $number == ($case->{flawed} // 0);
+	return 'stays' if $case->{is_refused};
+	return 'stays' if !$call->{written}{due}{$number} || is_bad($case, $call->{written}, $number);
 	return 'stays' if $is_concerned && $call->{has_held_locks};
 	return 'either' if !$call->{before}{due}{$number} || $is_concerned && $call->{may_have_locked};
 	return 'moves';
@@ -63,6 +72,7 @@ sub check_messages
 {
 	my ($case, $call) = @_;
 	my $answer = $call->{answer};
+	return $answer =~ /ERROR:  22023/ ? () : 'the list is not refused' if $case->{is_refused};
 	my @faults;
 	my @rows = map { @{ $call->{written}{families}{$_} } } @{ $call->{moved} };
 	foreach my $table (map { $_->{name} } @{ $case->{tables} })
@@ -72,18 +82,18 @@ sub check_messages
 		  if $answer !~ /NOTICE:  \w+: moved $count rows? of source table "$table"(?!.* so far)/;
 	}
 
-	my $flawed = $case->{flawed} // 0;
-	my ($error) = $answer =~ /(ERROR:  .*)/;
-	my $must_fail = $call->{before}{due}{$flawed};
-	push @faults, 'a wrong result'
-	  if $must_fail ? ($error // '') !~ /^ERROR:  23.*\(left 1 row, the first with / : $error;
+	# A family that the write connects can count as bad or as locked.
+	my @due = keys %{ $call->{before}{due} };
+	my $bad_before = grep { is_bad($case, $call->{before}, $_) } @due;
+	my $bad_after = grep { is_bad($case, $call->{written}, $_) } @due;
+	my $bad = $answer =~ /ERROR:  23.*\(left (\d+) rows?, the first with / ? $1 : 0;
+	push @faults, 'a wrong result' if $bad < $bad_before || $bad > $bad_after || !$bad && $answer =~ /ERROR/;
 
-	# A family that was due all the time, and has stayed without a flaw, must count as locked.
-	my @unexplained = grep { $call->{source}{$_} && $call->{before}{due}{$_} && $_ != $flawed }
-	  keys %{ $call->{written}{due} };
+	# A family that was due all the time, and has stayed, must count as one of the two.
+	my $stayed = grep { $call->{source}{$_} && $call->{written}{due}{$_} } @due;
 	my $locked = $answer =~ /WARNING:  \w+: left (\d+) locked/ ? $1 : 0;
 	my $most = $call->{has_held_locks} || $call->{may_have_locked} ? @{ $case->{write}{families} } : 0;
-	push @faults, "$locked locked rows are reported" if $locked < @unexplained || $locked > $most;
+	push @faults, "$locked locked rows are reported" if $locked + $bad < $stayed || $locked > $most;
 	return @faults;
 }
 

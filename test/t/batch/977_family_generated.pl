@@ -9,7 +9,7 @@ use warnings;
 
 use Test::More;
 use ZkBatchRig qw(stop_rig session_in run batch tables digest);
-use ZkFamilyCases qw(generate_family_case members_query);
+use ZkFamilyCases qw(generate_family_case members_query connected_query);
 use ZkFamilyOracle qw(judge_call);
 use ZkFamilyRig qw(start_family_rig list_of read_families hold_at_step relayed forward release);
 use ZkTest;
@@ -21,8 +21,10 @@ run($_, 'SET search_path = app, public') foreach values %applications;
 sub read_state
 {
 	my ($case, $session) = @_;
-	my @due = split /\n/, run($session, "SELECT serial_number FROM t0 WHERE $case->{where}");
-	return { families => read_families($session, members_query($case, '')), due => { map { ($_ => 1) } @due } };
+	my %state = (families => read_families($session, members_query($case, '')));
+	my %queries = (due => "SELECT serial_number FROM t0 WHERE $case->{where}", connected => connected_query($case));
+	$state{$_} = { map { ($_ => 1) } split /\n/, run($session, $queries{$_}) } foreach sort keys %queries;
+	return \%state;
 }
 
 sub start_move
@@ -107,10 +109,14 @@ sub try_case
 	my @faults = try_call($case, \%call, sub { race($case, \%call) });
 	$seen{$_}++ foreach "the application $case->{write}{kind} a row", "flaw: @{[ $case->{flaw} // 'none' ]}",
 	  "timing $case->{timing}: $call{course}, " . ($call{has_effect} ? 'with an effect' : 'without an effect');
+	$seen{'further keys'}++ if grep { @{ $_->{further} } } @{ $case->{tables} };
+	$seen{'connected families'}++ if %{ $call{written}{connected} };
+	$seen{'a refused list'}++ if $case->{is_refused};
 
 	# The next call must take each family that the first has left to the application.
 	my %next = (before => read_state($case, $application));
-	if (!@faults && grep { $_ != ($case->{flawed} // 0) } keys %{ $next{before}{due} })
+	my @left = grep { $_ != ($case->{flawed} // 0) && !$call{before}{connected}{$_} } keys %{ $next{before}{due} };
+	if (!@faults && @left && !$case->{is_refused})
 	{
 		$seen{'a second call'}++;
 		@faults = try_call($case, \%next,
