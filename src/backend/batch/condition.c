@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * condition.c
- *	  Check the tokens of a batch's condition.
+ *	  Check the tokens of a batch's condition, and find out whether it calls a user's function.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -12,12 +12,15 @@
 #include "access/htup_details.h"
 #include "access/transam.h"
 #include "catalog/pg_proc.h"
+#include "miscadmin.h"
+#include "parser/parser.h"
 #include "parser/scanner.h"
 #include "parser/scansup.h"
 #include "utils/catcache.h"
 #include "utils/syscache.h"
 
 #include "backend/batch/condition.h"
+#include "common/compat.h"
 
 /* Is this word, in any case, the first one of the text? */
 static bool
@@ -62,12 +65,71 @@ names_function(const char *text)
 	return !is_built_in(name);
 }
 
+/* Does this part of a raw parse tree call a function that is not built in? */
+static bool
+calls_function(Node *node, void *context)
+{
+	if (node == NULL)
+		return false;
+	if (IsA(node, FuncCall))
+	{
+		List	   *name = ((FuncCall *) node)->funcname;
+
+		if (list_length(name) > 1 && strcmp(strVal(linitial(name)), "pg_catalog") != 0)
+			return true;
+		if (!is_built_in(strVal(llast(name))))
+			return true;
+	}
+	return raw_expression_tree_walker(node, calls_function, context);
+}
+
+/* Can the grammar raise an error with this code? A cancel or a lack of memory has another class. */
+static bool
+is_grammar_error(int code)
+{
+	int			category = ERRCODE_TO_CATEGORY(code);
+
+	return category == ERRCODE_SYNTAX_ERROR_OR_ACCESS_RULE_VIOLATION ||
+		category == ERRCODE_FEATURE_NOT_SUPPORTED ||
+		category == ERRCODE_DATA_EXCEPTION;
+}
+
+/*
+ * Returns the raw parse tree of a query with the condition, or NULL if this server's grammar refuses it. The tokens
+ * must have been checked. The grammar holds no resource but memory, so its error needs no subtransaction.
+ */
+static Node *
+try_to_parse(const char *condition)
+{
+	MemoryContext caller = CurrentMemoryContext;
+	bool		exits = ExitOnAnyError;
+	char	   *query = psprintf("SELECT WHERE (%s\n)", condition);
+	List	   *volatile statements = NIL;
+
+	ExitOnAnyError = false;
+	PG_TRY();
+	{
+		statements = raw_parser(query, RAW_PARSE_DEFAULT);
+		ExitOnAnyError = exits;
+	}
+	PG_CATCH();
+	{
+		ExitOnAnyError = exits;
+		MemoryContextSwitchTo(caller);
+		if (!is_grammar_error(geterrcode()))
+			PG_RE_THROW();
+		FlushErrorState();
+	}
+	PG_END_TRY();
+	return statements != NIL ? linitial_node(RawStmt, statements)->stmt : NULL;
+}
+
 /*
  * The condition becomes a part of several statements, in parentheses, and must not reach beyond them. Only
  * its tokens are checked, because the source can have a newer grammar.
  */
-void
-zkl_check_condition(ZklBatchRequest *request)
+static void
+check_tokens(ZklBatchRequest *request)
 {
 	const char *condition = request->condition;
 	const char *previous = "";
@@ -100,4 +162,19 @@ zkl_check_condition(ZklBatchRequest *request)
 				(errcode(ERRCODE_SYNTAX_ERROR),
 				 errmsg("the condition of a batch must be one expression"),
 				 errhint("Specify the text that would follow WHERE, with balanced parentheses and no semicolon. For all rows, specify 'true'.")));
+}
+
+/*
+ * Only the grammar can tell a function from a keyword, an alias or a type before a parenthesis. If the condition
+ * needs a newer grammar, the result of the tokens stands, which takes some of those for functions.
+ */
+void
+zkl_check_condition(ZklBatchRequest *request)
+{
+	Node	   *query;
+
+	check_tokens(request);
+	query = try_to_parse(request->condition);
+	if (query != NULL)
+		request->calls_function = calls_function(query, NULL);
 }

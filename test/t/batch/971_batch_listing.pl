@@ -89,6 +89,32 @@ like(batch('copy', where => 'waits_freely()'), qr/copied 1 row/,
 like(batch('purge', where => q{current_setting('lock_timeout') = '10s'}, more => 'dry_run => true'), qr/found 1 row/,
 	'without such a function, the listing waits ten seconds for a lock');
 
+# One test. The listing must have this lock_timeout if its condition contains the expression.
+sub lists_with
+{
+	my ($timeout, $expression, $label) = @_;
+	my $where = "($expression) IS NOT NULL AND current_setting('lock_timeout') = '$timeout'";
+	return like(batch('purge', where => $where, more => 'dry_run => true'), qr/found 1 row/, "$label: $expression");
+}
+
+run('live', qq{CREATE FUNCTION "$_"(int) RETURNS int LANGUAGE sql AS 'SELECT 1'})
+  foreach qw(filter over by zone varying is values abs);
+lists_with('10s', $_, 'no function') foreach
+  'SELECT count(*) FILTER (WHERE true) OVER (PARTITION BY (id) ORDER BY (id) ROWS (1) PRECEDING)',
+  q{now() AT TIME ZONE ('UTC') + '1'::interval second (0)},
+  q{id::character varying (9) LIKE '1' ESCAPE ('!')},
+  'id OPERATOR(pg_catalog.+) pg_catalog.abs(id)',
+  'WITH w (n) AS MATERIALIZED (VALUES (1)) SELECT 1 FROM w v (m) GROUP BY ROLLUP (m) FETCH FIRST (1) ROW ONLY';
+lists_with('0', $_, 'a function') foreach
+  (map { "$_ (id)" } qw(filter over by zone varying is app.values app.abs)),
+  'id OPERATOR(pg_catalog.+) filter(id)',
+  'SELECT DISTINCT ON (id) over(id)',
+  'SELECT count(*) FILTER (WHERE filter(1) = 1)',
+  'SELECT count(*) OVER (ORDER BY by(id))',
+  'WITH w AS (SELECT * FROM zone(1)) TABLE w';
+like(batch('purge', where => 'id IS NEWER SYNTAX'), qr/ERROR:  42601: source table/,
+	'the source judges a condition that this server cannot parse');
+
 # A page of 10,000 such keys has 200 kB. Five pages stay in memory, and the others need 600 kB.
 my $keys = 'SELECT n + 1e18 FROM generate_series(1, 80001) n';
 tables(live => "CREATE TABLE item (id bigint PRIMARY KEY); INSERT INTO item $keys");
