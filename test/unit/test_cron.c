@@ -120,6 +120,8 @@ test_translations(void)
 		{"0 2 * * * Europe/Berlin", "time zone"},
 		{"@reboot", "start"}, {"@every 1h30m", "interval"}, {"every 5 minutes", "interval"},
 		{"rate(5 minutes)", "interval"},
+		{"1h", "a space"}, {"15min", "a space"}, {"1hour", "a space"}, {"1h 30m", "a space"}, {"PT1H", "a space"},
+		{"15 min", "spelled out"},
 		{"Mon..Fri *-*-* 02:00:00", "systemd"}, {"*:0/15", "systemd"}, {"OnCalendar=daily", "systemd"},
 		{"quarterly", "systemd"},
 		{"Daily", "@"}, {"0 2 ? * 2", "Quartz"}, {"0 2 ? * mon,6#3", "Quartz"}, {"0 2 * * 1/2", "Sunday"},

@@ -153,6 +153,13 @@ looks_like_calendar_event(const Span *words, int count)
 		(count == 1 && is_among(words[0], "minutely quarterly semiannually", 0));
 }
 
+/* Does the word join a number and a unit, as "15min" and "PT1H" do? */
+static bool
+looks_like_duration(Span word)
+{
+	return strcspn(word.at, DIGITS) < word.len && strcspn(word.at, LOWER UPPER) < word.len;
+}
+
 static bool
 refuse(ZklPatternFault *fault, const char *reason, const char *hint)
 {
@@ -189,6 +196,9 @@ is_other_syntax(const Span *words, int count, ZklPatternFault *fault)
 	if (looks_like_calendar_event(words, count))
 		return refuse(fault, "Times of day and the calendar events of systemd are not accepted.",
 					  "Write a cron expression, such as '0 2 * * *' for 02:00 each day, or an interval such as '1 hour'.");
+	if (count < ZKL_CRON_FIELDS && looks_like_duration(words[0]))
+		return refuse(fault, "An interval is written as a whole number, a space, and one unit that is spelled out.",
+					  "Write it as in '30 seconds', '15 minutes', '1 hour' or '1 day'.");
 	if (count > expected && only_fields)
 		return refuse(fault,
 					  "A cron expression has five fields. Schedulers disagree on where a field for seconds or years goes.",
