@@ -1,4 +1,4 @@
-# Batches that users write: the unsafe move warns, and a failed attempt closes its dblink connections.
+# A failed attempt closes the dblink connections that its command has opened, and no others.
 #
 # Either coordinator will do.
 
@@ -7,47 +7,15 @@ use warnings;
 
 use Test::More;
 use ZkBatchRig qw(start_rig stop_rig caller_session run tables await_hold remote_transactions);
+use ZkSchedules qw(schedule_hourly run_due);
 use ZkTest;
 
 start_rig();
-my $item = 'CREATE TABLE item (id int, at timestamptz)';
-tables(live => "$item; CREATE TABLE history (LIKE item); CREATE TABLE log (what text)", archive => $item,
-	here => "$item; CREATE TABLE wider (note text, at timestamptz, id int); CREATE TABLE log (id int)");
-run('here', <<'END');
-CREATE SCHEMA src AUTHORIZATION batch;
-CREATE SCHEMA dst AUTHORIZATION batch;
-SET ROLE batch;
-IMPORT FOREIGN SCHEMA app FROM SERVER live INTO src;
-IMPORT FOREIGN SCHEMA app FROM SERVER archive INTO dst;
-RESET ROLE
-END
+tables(live => 'CREATE TABLE log (what text)', here => 'CREATE TABLE fresh (id int)');
 
-sub warnings
-{
-	my ($statements) = @_;
-	my $session = caller_session();
-	my $answer = run($session, "SELECT zk_lock_acquire('own'); $statements");
-	$session->quit;
-	return join ' ', $answer =~ /WARNING:  01000: moving rows from (\S+ to \S+) in one transaction.*\nDETAIL:.*\nHINT:  Use zk_batch_move/g;
-}
-
-my $move = 'WITH m AS (DELETE FROM src.item RETURNING *) INSERT INTO dst.item TABLE m';
-is(warnings($_->[0]), $_->[1], $_->[0]) foreach
-  [ $move, 'src.item to dst.item' ],
-  [ "$move; $move", 'src.item to dst.item' ],
-  [ "$move; " . $move =~ s/src.item/src.history/r, 'src.item to dst.item src.history to dst.item' ],
-  [ 'BEGIN; INSERT INTO wider SELECT NULL, at, id FROM src.item; DELETE FROM src.item WHERE random() < 2; COMMIT', 'src.item to app.wider' ],
-  [ 'BEGIN; MERGE INTO item USING src.item s ON false WHEN NOT MATCHED THEN INSERT VALUES (s.id, s.at); DELETE FROM src.item; COMMIT', 'src.item to app.item' ],
-  [ 'BEGIN; DELETE FROM src.item; MERGE INTO item USING log ON true WHEN NOT MATCHED THEN INSERT VALUES (1); COMMIT', '' ],
-  [ 'INSERT INTO dst.item TABLE src.item; DELETE FROM src.item', '' ],
-  [ 'BEGIN; DELETE FROM src.item; ROLLBACK; INSERT INTO item DEFAULT VALUES', '' ],
-  [ 'BEGIN; DELETE FROM src.item; INSERT INTO log VALUES (1); COMMIT', '' ],
-  [ 'BEGIN; DELETE FROM src.item; INSERT INTO src.history TABLE item; COMMIT', '' ],
-  [ 'BEGIN; DELETE FROM src.item; CREATE TEMP TABLE t (LIKE item); INSERT INTO t TABLE item; COMMIT', '' ],
-  [ 'BEGIN; CREATE TABLE src.gone (LIKE item); INSERT INTO src.gone TABLE item; DROP TABLE src.gone; DELETE FROM src.item; COMMIT', '' ],
-  [ $move =~ s/src.item/item/r, '' ],
-  [ "EXPLAIN $move", '' ],
-  [ "SELECT zk_lock_release_all(); $move", '' ];
+# dblink_connect_u runs as its owner.
+run('here', 'GRANT EXECUTE ON FUNCTION links.dblink_connect_u(text) TO batch');
+run('here', q{CREATE USER MAPPING FOR CURRENT_USER SERVER archive OPTIONS (user 'batch', password 'secret')});
 
 my $session = caller_session();
 run($session, 'SET search_path = app, links, public');
@@ -83,6 +51,29 @@ ok(poll_until(sub { remote_transactions() == 0 }), 'the transaction ends');
 is(connections() . ' ' . has_unnamed(), 'kept yes', 'older connections stay');
 
 like(attempt(q{PERFORM dblink_connect('live'); PERFORM dblink_disconnect(); PERFORM 1 / 0}), qr/ERROR:  22012/, 'a command that has disconnected keeps its error');
+
+# Runs a command that fails in the end. Returns what has become of the caller's unnamed connection.
+sub unnamed_after
+{
+	my ($command) = @_;
+	my $name = 'job' . ++$jobs;
+	run('here', schedule_hourly($name));
+	$session->query(q{SELECT dblink_connect('live'), dblink_exec('SET application_name = kept')});
+	like($session->query(run_due($name, "$command; SELECT 1 / 0")), qr/ERROR:  (?:22012|08001)/, "it fails: $command");
+	my $answer = $session->query(q{SELECT * FROM dblink('SHOW application_name') AS (name text)});
+	return $answer =~ /ERROR:  08003/ ? 'closed' : $answer;
+}
+
+is(unnamed_after($_), 'kept', "the caller's connection stays: $_") foreach
+  q{SELECT dblink_connect('archive') FROM fresh},
+  q{SELECT CASE WHEN random() < 0 THEN dblink_connect_u('archive') END},
+  q{EXPLAIN SELECT dblink_connect('archive')},
+  q{SELECT dblink_connect((SELECT NULL WHERE random() < 2))},
+  q{SELECT dblink_connect_u('no_option=1')};
+is(unnamed_after($_), 'closed', "the command's connection is closed: $_") foreach
+  q{SELECT dblink_connect('archive')},
+  q{SELECT * FROM dblink_connect_u('archive')},
+  q{DO $$ DECLARE result text := dblink_connect('archive'); BEGIN END $$};
 
 $session->quit;
 stop_rig();

@@ -1,5 +1,5 @@
-# The warning about an unsafe move needs rows that are copied to another database, and then deleted. A failed
-# attempt closes the unnamed connection of dblink only if its command has opened that one.
+# The warning about an unsafe move needs rows that are copied to another database, and then deleted. Its check
+# keeps nothing from one transaction to the next, and no memory for each statement.
 #
 # Either coordinator will do.
 
@@ -7,19 +7,22 @@ use strict;
 use warnings;
 
 use Test::More;
-use ZkSchedules qw(job_server schedule_hourly run_due);
 use ZkTest;
 
 my $zk = coordinator(tick => 2000)->start;
-my $node = job_server('a', $zk);
+my $node = zk_server('a', $zk, conf => 'zklock.session_timeout = 40s');
 my $options = "host '" . $node->host . "', port '" . $node->port . "', dbname 'postgres'";
 sql($node, <<"END");
 CREATE EXTENSION postgres_fdw;
-CREATE EXTENSION dblink;
 CREATE SERVER one FOREIGN DATA WRAPPER postgres_fdw OPTIONS ($options);
 CREATE SERVER two FOREIGN DATA WRAPPER postgres_fdw OPTIONS ($options);
-CREATE USER MAPPING FOR PUBLIC SERVER one;
-CREATE USER MAPPING FOR PUBLIC SERVER two;
+CREATE USER MAPPING FOR PUBLIC SERVER one OPTIONS (password_required 'false');
+CREATE USER MAPPING FOR PUBLIC SERVER two OPTIONS (password_required 'false');
+CREATE ROLE mover LOGIN;
+SELECT zk_grant('mover', 'job');
+GRANT USAGE ON FOREIGN SERVER one, two TO mover;
+GRANT CREATE ON SCHEMA public TO mover;
+SET ROLE mover;
 CREATE TABLE stored (id int, day date);
 CREATE TABLE here (LIKE stored);
 CREATE TABLE fresh (LIKE stored);
@@ -38,16 +41,21 @@ CREATE TABLE archive (LIKE stored) PARTITION BY LIST (id);
 CREATE TABLE archive_part PARTITION OF archive DEFAULT
 END
 
-# Returns the moves of which a transaction under a lock is warned.
-sub warnings
+# Returns the moves of which a new session of an ordinary role is warned.
+sub session_warnings
 {
 	my ($statements) = @_;
-	my $session = ZkTest::Session->new($node);
-	my $answer = $session->query("BEGIN; SELECT zk_xact_lock_acquire('own'); $statements; ROLLBACK");
+	my $session = ZkTest::Session->new($node, user => 'mover');
+	my $answer = $session->query($statements);
 	$session->quit;
 	die $answer if $answer =~ /ERROR/;
-	return join ' ', map { s/public\.//gr } $answer =~ /WARNING:  01000: moving rows from (\S+ to \S+) in one/g;
+	my $advice = qr/in one transaction.*\nDETAIL:.*\nHINT:  Use zk_batch_move/;
+	return join ' ', map { s/public\.//gr } $answer =~ /WARNING:  01000: moving rows from (\S+ to \S+) $advice/g;
 }
+
+# The same for one transaction under a lock.
+my $begin = q{BEGIN; SELECT zk_xact_lock_acquire('own')};
+sub warnings { my ($statements) = @_; return session_warnings("$begin; $statements; ROLLBACK"); }
 
 my $deleted = 'WITH d AS (DELETE FROM far RETURNING *)';
 my $merge = 'MERGE INTO here USING far ON here.id = far.id';
@@ -82,32 +90,57 @@ is(warnings($_), '', "no move: $_") foreach
   "$merge WHEN MATCHED THEN UPDATE SET id = far.id, day = far.day; DELETE FROM far",
   'INSERT INTO here TABLE far; UPDATE far SET id = 1';
 
-my $session = ZkTest::Session->new($node);
-my $jobs = 0;
+my $move = "$deleted INSERT INTO other TABLE d";
+my $insert = 'WHEN NOT MATCHED THEN INSERT VALUES';
+is(session_warnings("SELECT zk_lock_acquire('own'); $_->[0]"), $_->[1], "under a backend-level lock: $_->[0]") foreach
+  [ $move, 'far to other' ],
+  [ "$move; $move", 'far to other' ],
+  [ "$move; " . $move =~ s/far/near/r, 'far to other near to other' ],
+  [ 'BEGIN; INSERT INTO wider SELECT NULL, day, id FROM far; DELETE FROM far WHERE random() < 2; END', 'far to wider' ],
+  [ "BEGIN; MERGE INTO here USING far s ON false $insert (s.id, s.day); DELETE FROM far; COMMIT", 'far to here' ],
+  [ "BEGIN; DELETE FROM far; MERGE INTO here USING log ON true $insert (1); COMMIT", '' ],
+  [ 'INSERT INTO other TABLE far; DELETE FROM far', '' ],
+  [ 'BEGIN; DELETE FROM far; ROLLBACK; INSERT INTO here DEFAULT VALUES', '' ],
+  [ 'BEGIN; DELETE FROM far; INSERT INTO log VALUES (1); COMMIT', '' ],
+  [ 'BEGIN; DELETE FROM far; INSERT INTO near TABLE here; COMMIT', '' ],
+  [ 'BEGIN; DELETE FROM far; CREATE TEMP TABLE t (LIKE here); INSERT INTO t TABLE here; COMMIT', '' ],
+  [ 'BEGIN; CREATE TABLE gone (LIKE here); INSERT INTO gone TABLE here; DROP TABLE gone; DELETE FROM far; COMMIT', '' ],
+  [ $move =~ s/far/here/r, '' ],
+  [ "EXPLAIN $move", '' ],
+  [ "SELECT zk_lock_release_all(); $move", '' ];
 
-# Runs a command that fails in the end. Returns what has become of the caller's unnamed connection.
-sub unnamed_after
+my $copy = "$begin; INSERT INTO here TABLE far; COMMIT";
+is(session_warnings($copy), '', 'a copy gets no warning');
+is(session_warnings("$copy; $begin; INSERT INTO archive TABLE far; DELETE FROM far; COMMIT"),
+	'far to archive', 'the warning about a move ignores the copy of an earlier transaction');
+
+my $columns = join ', ', map { "c$_ int" } 1 .. 50;
+sql($node, <<"END");
+CREATE TABLE stored_wide ($columns);
+CREATE FOREIGN TABLE wide ($columns) SERVER one OPTIONS (table_name 'stored_wide');
+CREATE FUNCTION in_sql(n int) RETURNS void LANGUAGE sql AS 'INSERT INTO wide (c1) VALUES (n)';
+CREATE FUNCTION in_plpgsql(n int) RETURNS void LANGUAGE plpgsql AS 'BEGIN INSERT INTO wide (c1) VALUES (n); END';
+CREATE FUNCTION memory() RETURNS numeric LANGUAGE sql AS 'SELECT sum(total_bytes) FROM pg_backend_memory_contexts'
+END
+
+# Returns the bytes that a backend has at the last of 500 calls in one statement.
+sub memory
 {
-	my ($command) = @_;
-	my $job = 'job' . ++$jobs;
-	sql($node, schedule_hourly($job));
-	$session->query(q{SELECT dblink_connect('one'), dblink_exec('SET application_name = kept')});
-	like($session->query(run_due($job, "$command; SELECT 1 / 0")), qr/ERROR:  (?:22012|08001)/, "it fails: $command");
-	my $answer = $session->query(q{SELECT * FROM dblink('SHOW application_name') AS (name text)});
-	return $answer =~ /ERROR:  08003/ ? 'closed' : $answer;
+	my ($function, $first) = @_;
+	my $session = ZkTest::Session->new($node);
+	$session->query("BEGIN; $first");
+	my $answer = $session->query(
+		"SELECT max(CASE WHEN n = 500 THEN memory() END), count($function(n)) FROM generate_series(1, 500) n");
+	$session->quit;
+	return $answer =~ /\A(\d+)\|\d+\z/ ? $1 : die $answer;
 }
 
-is(unnamed_after($_), 'kept', "the caller's connection stays: $_") foreach
-  q{SELECT dblink_connect('two') FROM fresh},
-  q{SELECT CASE WHEN random() < 0 THEN dblink_connect_u('two') END},
-  q{EXPLAIN SELECT dblink_connect('two')},
-  q{SELECT dblink_connect((SELECT NULL WHERE random() < 2))},
-  q{SELECT dblink_connect('no_option=1')};
-is(unnamed_after($_), 'closed', "the command's connection is closed: $_") foreach
-  q{SELECT dblink_connect('two')},
-  q{SELECT * FROM dblink_connect_u('two')},
-  q{DO $$ DECLARE result text := dblink_connect('two'); BEGIN END $$};
+# Version 1.8 kept 190 bytes for each column and each call, which is over 4 MB here.
+foreach my $function (qw(in_sql in_plpgsql))
+{
+	my $more = memory($function, q{SELECT zk_xact_lock_acquire('import')}) - memory($function, 'SELECT');
+	cmp_ok($more, '<', 1_000_000, "$function: a lock costs no memory for each call");
+}
 
-$session->quit;
 $node->stop;
 done_testing();

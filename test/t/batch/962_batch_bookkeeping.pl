@@ -1,5 +1,4 @@
 # What a batch carries from step to step: pages of keys, the condition, counts of deletions, pauses and progress.
-# The check for unsafe moves carries nothing from one transaction to the next.
 #
 # Either coordinator will do.
 
@@ -49,6 +48,7 @@ run('here', schedule_hourly('night'));
 my $job = caller_session();
 like($job->query(run_due('night', call_of('move'))), qr/left 1 row/, 'a job leaves a bad row');
 is(run('here', q{SELECT rows_done FROM zk_job_runs('night')}), 7, 'its count of rows has no probes');
+$job->quit;
 
 # Returns whether a batch from item to history, in chunks of two rows, begins a pause. It then cancels the batch.
 sub pauses
@@ -79,20 +79,6 @@ foreach my $case (
 	tables(here => "$plain; $rows; ALTER TABLE item RENAME TO history; $plain; " . rows_up_to(5));
 	is(pauses($procedure, %options), $expected, "$expected follows $label");
 }
-
-# A connection copies the rows to one table, and later moves them to another.
-tables(live => $plain, here => <<'END');
-CREATE FOREIGN TABLE far (id int, v text) SERVER live OPTIONS (schema_name 'app', table_name 'item');
-CREATE TABLE backup (LIKE far);
-CREATE TABLE archive (LIKE far)
-END
-my $begin = q{BEGIN; SELECT zk_xact_lock_acquire('own')};
-unlike(run($job, "$begin; INSERT INTO backup TABLE far; COMMIT"), qr/WARNING/, 'a copy gets no warning');
-like(
-	$job->query("$begin; INSERT INTO archive TABLE far; DELETE FROM far; COMMIT"),
-	qr/WARNING:  01000: moving rows from app\.far to app\.archive/,
-	'the warning about a move ignores the copy of an earlier transaction');
-$job->quit;
 
 stop_rig();
 done_testing();
