@@ -11,31 +11,41 @@ use Cwd qw(abs_path);
 use Exporter 'import';
 use IPC::Run ();
 use JSON::PP qw(decode_json);
+use List::Util qw(first);
 
 use PostgreSQL::Test::Utils qw(slurp_file append_to_file);
 use ZkTest;
 
-our @EXPORT_OK = qw(promtool firing_alerts);
+our @EXPORT_OK = qw(program promtool firing_alerts);
 
-my $promtool;
+my %path;
 
-# Returns the path of Prometheus's promtool, or '' if there is none, as in Debian 13's package. That
-# package starts a service when it is installed, so it is only unpacked.
-sub promtool
+# program($name, @packages): the path of a program, or '' if there is none. If it is not installed, it comes from
+# the Debian package of its name, or else from one of the others. Those packages would start services, so they
+# are only unpacked.
+sub program
 {
-	return $promtool if defined $promtool;
-	($promtool) = grep { -x } map { "$_/promtool" } split /:/, $ENV{PATH};
-	return $promtool if defined $promtool;
-	my $directory = PostgreSQL::Test::Utils::tempdir();
-	system("cd '$directory' && apt-get -q download prometheus >/dev/null 2>&1 && dpkg-deb -x prometheus_*.deb . 2>/dev/null");
-	return $promtool = -x "$directory/usr/bin/promtool" ? "$directory/usr/bin/promtool" : '';
+	my ($name, @packages) = @_;
+	$path{$name} //= first { -x } map { "$_/$name" } split /:/, $ENV{PATH};
+	return $path{$name} if defined $path{$name};
+	foreach my $package ($name, @packages)
+	{
+		my $directory = abs_path(PostgreSQL::Test::Utils::tempdir());
+		system("cd '$directory' && apt-get -q download $package && dpkg-deb -x ${package}_*.deb .");
+		return $path{$name} = "$directory/usr/bin/$name" if -x "$directory/usr/bin/$name";
+	}
+	return $path{$name} = '';
 }
 
-# Returns the series that postgres_exporter.yml yields for a member of pg_monitor, as lines of a rule test.
+# promtool has its own package in Debian 13, and is part of Prometheus's in Debian 12.
+sub promtool { return program('promtool', 'prometheus'); }
+
+# Returns the series that a file of queries yields for a member of pg_monitor, as lines of a rule test.
 sub series_of
 {
-	my ($node) = @_;
-	my @queries = slurp_file('doc/examples/postgres_exporter.yml') =~ /^(\w+):\n  query: \|\n((?:    .*\n)+)  metrics:\n((?:    - .*\n)+)/mg;
+	my ($node, $example) = @_;
+	my @queries = slurp_file("doc/examples/$example.yml")
+	  =~ /^(\w+):\n  query: \|\n((?:    .*\n)+)  metrics:\n((?:    - .*\n)+)/mg;
 	my @series;
 	while (my ($prefix, $query, $metrics) = splice @queries, 0, 3)
 	{
@@ -52,13 +62,14 @@ sub series_of
 }
 
 # Returns the alerts that fire if the metrics of a server stay as they are for more than six hours. The
-# result maps the name of a job, or '' for the server, to its alerts.
+# result maps the name of a job, or '' for the server, to its alerts. Further arguments name the files of queries.
 sub firing_alerts
 {
-	my ($node) = @_;
+	my ($node, @examples) = @_;
+	my @series = map { series_of($node, $_) } @examples ? @examples : 'postgres_exporter';
 	my $file = PostgreSQL::Test::Utils::tempdir() . '/rules_test.yml';
 	append_to_file($file, join '', 'rule_files: [' . abs_path('doc/examples/prometheus-rules.yml') . "]\n",
-		"evaluation_interval: 10m\ntests:\n  - interval: 10m\n    input_series:\n", series_of($node),
+		"evaluation_interval: 10m\ntests:\n  - interval: 10m\n    input_series:\n", @series,
 		"    promql_expr_test:\n      - {expr: 'ALERTS{alertstate=\"firing\"}', eval_time: 390m, exp_samples: []}\n");
 
 	# The test expects no alert, so promtool lists those that it has found.
