@@ -4,8 +4,9 @@
 
 zklock_target_jobs:
   query: |
-    SELECT resource AS name, extract(epoch FROM now() - tick) AS tick_age_seconds
+    SELECT resource AS name, current_database() AS datname, extract(epoch FROM now() - tick) AS tick_age_seconds
     FROM zk_fence_remote WHERE tick IS NOT NULL
   metrics:
     - name: {usage: LABEL, description: "Name of the job"}
+    - datname: {usage: LABEL, description: "The target database; an exporter can discover several"}
     - tick_age_seconds: {usage: GAUGE, description: "Age of the last tick that was done"}

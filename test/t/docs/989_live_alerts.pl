@@ -14,18 +14,18 @@ use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes qw(time);
+use ZkAlerts qw(program);
 use ZkSchedules qw(schedule_hourly run_due answer);
 use ZkTest;
 
-# Their packages start services, so test/run does not install them.
-foreach my $program (qw(prometheus prometheus-postgres-exporter))
+foreach my $name (qw(prometheus prometheus-postgres-exporter))
 {
-	plan skip_all => "no $program (package $program)" unless grep { -x "$_/$program" } split /:/, $ENV{PATH};
+	plan skip_all => "no $name, and no package that has it" unless program($name);
 }
 
 my $zk = coordinator(tick => 2000)->start;
 my %node = map { ($_ => zk_server($_, $zk, conf => 'zklock.session_timeout = 20s')) } qw(a b);
-my %address = map { ($_ => '127.0.0.1:' . PostgreSQL::Test::Cluster::get_free_port()) } qw(a b monitor);
+my %address = map { ($_ => '127.0.0.1:' . PostgreSQL::Test::Cluster::get_free_port()) } qw(a b target monitor);
 my $directory = PostgreSQL::Test::Utils::tempdir();
 my %process;
 END { local $? = $?; $_->kill_kill foreach values %process; }
@@ -54,9 +54,18 @@ sub make_history
 
 sub start
 {
-	my ($name, @command) = @_;
-	$process{$name} = IPC::Run::start([ @command, "--web.listen-address=$address{$name}" ],
+	my ($name, $program, @options) = @_;
+	$process{$name} = IPC::Run::start([ program($program), @options, "--web.listen-address=$address{$name}" ],
 		'<', '/dev/null', '>&', "$directory/$name.log");
+	return;
+}
+
+# Starts an exporter for a server, with a file of queries from doc/examples.
+sub start_exporter
+{
+	my ($name, $node, $queries, @options) = @_;
+	local $ENV{DATA_SOURCE_NAME} = $node->connstr('postgres') . ' user=prometheus sslmode=disable';
+	start($name, 'prometheus-postgres-exporter', "--extend.query-path=doc/examples/$queries.yml", @options);
 	return;
 }
 
@@ -94,12 +103,14 @@ make_history('recovered', qw(stopped stopped done stopped));
 make_history('remarked', qw(remark remark remark));
 is(sql($node{b}, q{SELECT count(error) FROM zk_job_runs('remarked') WHERE outcome = 'done'}), 3, 'a job has remarks');
 
-foreach my $name (sort keys %node)
-{
-	sql($node{$name}, 'CREATE ROLE prometheus LOGIN IN ROLE pg_monitor');
-	local $ENV{DATA_SOURCE_NAME} = $node{$name}->connstr('postgres') . ' user=prometheus sslmode=disable';
-	start($name, 'prometheus-postgres-exporter', '--extend.query-path=doc/examples/postgres_exporter.yml');
-}
+# Server b has the extension in two databases, which its exporters discover. Both have a tick of the same job.
+sql($node{b}, 'CREATE DATABASE shop');
+sql($node{b}, 'CREATE EXTENSION zklock', 'shop');
+sql($node{b}, q{SELECT zk_fence_once_reset('send', now())}, $_) foreach qw(postgres shop);
+sql($_, 'CREATE ROLE prometheus LOGIN IN ROLE pg_monitor') foreach values %node;
+start_exporter('a', $node{a}, 'postgres_exporter');
+start_exporter('b', $node{b}, 'postgres_exporter', '--auto-discover-databases');
+start_exporter('target', $node{b}, 'postgres_exporter_target', '--auto-discover-databases');
 
 # Alerts that wait for one or five minutes do not wait here.
 append_to_file("$directory/rules.yml", slurp_file('doc/examples/prometheus-rules.yml') =~ s/for: [15]m/for: 0s/gr);
@@ -110,12 +121,16 @@ scrape_configs:
   - job_name: zklock
     static_configs:
       - targets: ['$address{a}', '$address{b}']
+  - job_name: target
+    static_configs:
+      - targets: ['$address{target}']
 END
 start('monitor', 'prometheus', "--config.file=$directory/prometheus.yml", "--storage.tsdb.path=$directory/data");
 
 my $firing = 'count by (alertname, name, instance) (ALERTS{alertstate="firing", alertname=~"Zklock(Job|Server|NoLease).*"})';
 my $stopped = 'ZklockJobStopped behind 1';
 becomes('sum(zklock_session_connected)', 2, 'Prometheus has the metrics of both servers');
+becomes('count by (datname) (zklock_target_jobs_tick_age_seconds)', 'postgres 1, shop 1', 'and of both targets');
 becomes('max by (name) (zklock_job_run_stops)', 'behind 3, recovered 1, remarked 0',
 	'a complete attempt resets the count of stops, and a failed one does not');
 becomes($firing, $stopped, 'only the job with three stops raises an alert');
