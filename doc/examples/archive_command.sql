@@ -1,4 +1,4 @@
--- archive_command.sql - the command of the nightly archive in doc/install.md.
+-- archive_command.sql - the command of the nightly archive in doc/archive.md.
 --
 -- Copy this file, and write one CALL for each of your steps. After each change, run your copy on each
 -- server that runs the job, as a superuser. No other file replaces the command.
@@ -25,8 +25,9 @@ CREATE OR REPLACE FUNCTION archive.command() RETURNS text RETURN $command$
     CALL zk_batch_move('event', format('at < %L::timestamptz', $1 - interval '30 days'),
                        source => 'archive_source', destination => 'archive_destination');
 
-    -- Each order moves together with its children. List all tables that refer to orders, and after them
-    -- the tables that refer to those, as in ARRAY['order_line', 'payment', 'line_discount'].
+    -- Each order moves together with its children. List only tables whose rows belong to an order,
+    -- because those rows are deleted from the source. Do not list one that only points at an order.
+    -- A grandchild follows its parent, as in ARRAY['order_line', 'payment', 'line_discount'].
     CALL zk_batch_move_with_children('orders', format('placed_at < %L::timestamptz', $1 - interval '30 days'),
                                      source => 'archive_source', destination => 'archive_destination',
                                      children => ARRAY['order_line']);

@@ -1,6 +1,6 @@
 #!/bin/sh
 #
-# archive_pgpass.sh - store the password with which pg_cron logs in as archiver; see doc/install.md.
+# archive_pgpass.sh - store the password with which pg_cron logs in as archiver; see doc/archive.md.
 #
 # Run it as the user postgres, with the password as its input:
 #

@@ -1,4 +1,4 @@
--- archive_sample.sql - sample tables for the source of the nightly archive in doc/install.md.
+-- archive_sample.sql - sample tables for the source of the nightly archive in doc/archive.md.
 --
 -- All rows but the last event are old enough to be archived.
 

@@ -1,4 +1,4 @@
--- archive_source.sql - the source of the nightly archive in doc/install.md.
+-- archive_source.sql - the source of the nightly archive in doc/archive.md.
 --
 -- Run it as a superuser in the database that has the rows:
 --

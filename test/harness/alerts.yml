@@ -203,6 +203,17 @@ tests:
           - {labels: '{alertname="ZklockJobFailing", name="never retried"}', value: 31}
           - {labels: '{alertname="ZklockJobFailing", name="hangs"}', value: 45}
 
+  # As "never retried" above, but the job's metrics are missing from 20m to 25m.
+  - name: an outage restarts the wait for a retry
+    interval: 1m
+    input_series:
+      - {series: 'zklock_job_info{name="archive", state="failing"}', values: '_x10 1x9 stale _x4 1x40'}
+      - {series: 'zklock_job_error_retry_delay_seconds{name="archive"}', values: '_x10 600x9 stale _x4 600x40'}
+    promql_expr_test:
+      - expr: min by (alertname) (min_over_time(timestamp(ALERTS{alertstate="firing"})[1h:1m])) / 60
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="ZklockJobFailing"}', value: 46}]
+
   # The job metrics end at 20m, the lease at 21m. Both return at 50m, and the cached metric at 55m. At 60m all is well.
   - name: an outage of the coordinator neither ends nor raises an alert for a job
     interval: 1m

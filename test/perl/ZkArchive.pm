@@ -1,4 +1,4 @@
-# ZkArchive - set up the nightly archive of doc/install.md from its example files.
+# ZkArchive - set up the nightly archive of doc/archive.md from its example files.
 #
 # pg_cron starts nothing on these servers. call_archive() makes the call that its entry names.
 #

@@ -267,7 +267,7 @@ sub reset_during_ticks
 	return $workload->during_ticks($servers[0], [qw(local target)], \&reset_connections);
 }
 
-# The worker leaves a silent node after T/4 ("Timeouts" in etcd.md and zookeeper.md).
+# The worker leaves a silent node after T/4 ("Routine operations" in operations.md).
 sub silence
 {
 	my ($node) = @_;

@@ -1,4 +1,4 @@
-# The nightly archive of doc/install.md survives the promotion of the source's asynchronous standby, and of the
+# The nightly archive of doc/archive.md survives the promotion of the source's asynchronous standby, and of the
 # destination's synchronous one, in the middle of a move. The job servers need pg_cron.
 #
 # Either coordinator will do.

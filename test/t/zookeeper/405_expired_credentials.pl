@@ -1,5 +1,6 @@
 # Tickets that expire, a silent KDC, and a password that is revoked. An open connection is not affected.
-# If the worker cannot log in again, its lock is free within the limits of doc/zookeeper.md.
+# If the worker cannot log in again, its lock is free within the limits of doc/zookeeper.md and
+# src/zookeeper/README.
 #
 # It asserts those limits, so it runs alone.
 #
