@@ -1,6 +1,23 @@
--- day_jobs.sql - three commands for a job in mode "target". doc/job-commands.md has their conditions.
+-- day_jobs.sql - three commands for a job in mode "target". See step 3 of doc/scheduled-jobs.md.
 --
--- The schemas src and dst have the foreign tables of the source and the destination.
+-- The schemas src and dst have the foreign tables of the source and the destination. Both have a table
+-- item (id bigint PRIMARY KEY, amount numeric, at timestamptz), and dst also has zk_fence_remote. The option
+-- batch_size '100' on the destination's foreign server makes the inserts faster.
+--
+--   SELECT zk_job_schedule('send', '0 2 * * *', mode => 'target', max_delay => '7 days');
+--   CALL zk_job_run_due('send', 'CALL send_day($1)', target => 'dst.zk_fence_remote');
+--
+-- With max_delay, the job catches up on up to seven days on which the destination was down.
+--
+-- send_day runs at 02:00 UTC, so that the transactions of the day before have ended. A row that commits later is
+-- not copied. Give each further destination its own job.
+--
+-- A command such as add_up can read any number of databases, each in its own snapshot.
+--
+-- For copy_new, the source must receive only inserts, with id from one sequence without CACHE, and with now() in
+-- the column "at". The destination must keep its newest row. A row can commit after one with a higher id, so the job
+-- leaves the last ten minutes to the next tick. That margin must be more than twice the source's longest
+-- transaction. If you cannot ensure all that, use zk_batch_copy.
 --
 -- The procedures set the time zone, so that they also work for a timestamp column that has UTC. They
 -- compute times in variables, because postgres_fdw does not send arithmetic on timestamptz.

@@ -4,6 +4,9 @@
 -- has the source's table item. The schemas dst and dst2 have item and zk_fence_remote of the two
 -- destinations, which must be different databases. doc/job-commands.md has the rules.
 --
+-- Separate jobs are safer. Here, a destination that is down blocks the later ones, and one that is restored
+-- from a backup does not get its lost ticks again.
+--
 -- Each destination records the tick in the transaction that writes its rows. "passed" is false if an
 -- earlier attempt has done that. Keep the calls of zk_fence_present: they make the commit fail if a
 -- caught error has ended the remote transaction.

@@ -1,44 +1,114 @@
-# A reader who has followed the example of doc/batches.md can paste that of doc/job-commands.md.
-#
-# Either coordinator will do.
+# A reader who has followed doc/install.md can paste the blocks of doc/job-commands.md. The second server finishes
+# the job when the first one dies or loses the lock, and each account is billed once.
 
 use strict;
 use warnings;
 
-use PostgreSQL::Test::Utils;
 use Test::More;
-use ZkManual qw(named_blocks reader_session);
+use ZkHosts qw(require_packages open_page take unused_blocks on_host follow check_block create_cluster
+  installed_server problems);
+use ZkManual qw(reader_session);
 use ZkTest;
 
-my $zk = coordinator(tick => 2000)->start;
-my $node = zk_server('a', $zk, conf => "listen_addresses = '127.0.0.1'\ntimezone = UTC\nzklock.session_timeout = 40s");
+require_packages();    # pg_cron and openssl
 
-# postgres_fdw accepts an ordinary role only if the other server asks for its password.
-unlink $node->data_dir . '/pg_hba.conf';
-$node->append_conf('pg_hba.conf', "local all all trust\nhost all all 127.0.0.1/32 scram-sha-256");
-$node->reload;
+my @servers = qw(pg1 pg2);
+my $zk = coordinator(tick => 500)->start;
+my %node = map { ($_ => installed_server($_, $zk)) } @servers;
+my $ledger = $node{ledger} = create_cluster('ledger', remote => 1);
 
-my %block = named_blocks(map { "doc/$_.md" } qw(batches job-commands));
-my $reader = reader_session($node, 'postgres');
-
-sub paste
+sub session_on
 {
-	my (@names) = @_;
-	my $printed = join '', map { $reader->query($block{$_} =~ s/\b5440\b/$node->port/ger) } @names;
-	return unlike($printed, qr/ERROR|WARNING|FATAL/, "the blocks run: @names");
+	my ($host) = @_;
+	return reader_session($node{$host}, $host eq 'ledger' ? 'postgres' : 'jobs');
 }
 
-paste(qw(databases source destination servers));
-$reader->query('\connect shop');
-paste(qw(item-source item-destination item-servers import));
-$reader->query(slurp_file('doc/examples/day_jobs.sql'));
+# Runs statements in a new session, and returns what they print.
+sub printed
+{
+	my ($host, $statements) = @_;
+	my $session = session_on($host);
+	my $printed = $session->query($statements);
+	$session->quit;
+	return $printed;
+}
 
-# Whenever the tick is, the day before it has one row.
-sql($node, 'INSERT INTO item SELECT n, 1, now() - make_interval(days => n) FROM generate_series(0, 2) n', 'shop');
-sql($node, q{SELECT zk_job_add_tick('send')}, 'jobs');
-paste('fan-out-run');
-cmp_ok(sql($node, 'SELECT count(*) FROM item', 'history'), '>=', 1, 'the job sends the rows of a day');
+# Runs a block on the hosts that its first line names. After its first commit, pg1 sleeps until it is interrupted.
+# pg2 does not sleep at all.
+sub paste
+{
+	my ($name) = @_;
+	my ($hosts) = take($name) =~ /\A-- On (.*)/ or die "the block $name names no host";
+	foreach my $host (split / and /, $hosts)
+	{
+		my $seconds = $host eq 'pg1' ? 1000 : 0;
+		check_block($name, printed($host, on_host($host, take($name)) =~ s/pg_sleep\(1\)/pg_sleep($seconds)/r));
+	}
+	return;
+}
 
-$reader->quit;
-$node->stop;
+sub balances { return sql($ledger, 'SELECT balance, count(*) FROM account GROUP BY 1 ORDER BY 1'); }
+
+# Returns a session on pg1, in which the job has made its first commit.
+sub start_job
+{
+	sql($ledger, 'UPDATE account SET due = 5');
+	my $session = session_on('pg1');
+	$session->send(take('billing-start'));
+	$ledger->poll_query_until('postgres', 'SELECT count(*) = 100 FROM account WHERE due = 0') or die 'no commit';
+	return $session;
+}
+
+sub take_over
+{
+	return defined poll_until(sub { sleep 1; printed('pg2', take('billing-takeover')) =~ /^ done /m });
+}
+
+open_page('doc/job-commands.md');
+paste('billing-table');
+follow('billing-access', 'ledger');
+paste('billing-before');
+printed('pg2', 'SET ROLE app; CALL bill()');
+is(balances(), '5|3000', 'the ordinary procedure bills each account');
+
+paste('billing-guard');
+is(printed('ledger', 'UPDATE account SET due = 5'), 'UPDATE 3000', 'the guard lets others change the amounts');
+like(printed('pg2', 'SET ROLE app; CALL bill()'), qr/ERROR: .*token/, 'but refuses the old procedure');
+paste('billing-after');
+my ($before, $after) = map { take("billing-$_") =~ /PROCEDURE (.*)/s } qw(before after);
+is($after =~ s/^.*-- added\n//mr, $before, 'the procedures differ in one line');
+paste('billing-schedule');
+
+# The scheduled tick must not fall into this test.
+my $hour = ((gmtime)[2] + 12) % 24;
+sql($node{pg1}, "SELECT zk_job_schedule('billing', '0 $hour * * *')", 'jobs');
+
+my $first = start_job();
+like(printed('pg2', take('billing-takeover')), qr/^ busy /m, 'the second server finds the job busy');
+$node{pg1}->stop('immediate');
+ok(take_over(), 'and takes it over after a crash');
+is(balances(), '10|3000', 'each account is billed once');
+paste('billing-runs');
+$first->quit;
+
+$node{pg1}->start;
+$node{pg1}->poll_query_until('jobs', q{SELECT lease_left > '0' FROM zk_session}) or die 'no lease';
+$first = start_job();
+sql($node{pg2}, q{SELECT zk_lock_break('billing', '3 min')}, 'jobs');
+like($first->wait, qr/ERROR: .*"billing"/, 'a call that loses the lock fails');
+ok(take_over(), 'and the second server takes over');
+is(balances(), '15|3000', 'again, each account is billed once');
+$first->quit;
+
+sql($ledger, 'UPDATE account SET due = 5');
+sql($node{pg2}, q{SELECT zk_job_add_tick('billing')}, 'jobs');
+follow('billing-cron', 'pg2');
+ok($node{pg2}->poll_query_until('postgres', q{SELECT bool_or(status = 'succeeded') FROM cron.job_run_details}),
+	'pg_cron calls the job');
+is(balances(), '20|3000', 'and it does its work');
+is(problems('pg2'), '', 'zk_check() accepts the job');
+is(sql($ledger, q{SELECT detail FROM zk_check() WHERE status <> 'ok'}), '', 'and the guard');
+is(unused_blocks(), 'unsafe-move', 'every block was used, except the one that 815_batches runs');
+
+$_->stop foreach values %node;
 done_testing();
