@@ -9,6 +9,6 @@ SELECT zk_job_unschedule(name) FROM saved_jobs;
 SELECT zk_job_schedule(name, schedule, time_zone, mode, max_delay, timeout, first_at) FROM saved_jobs;
 SELECT zk_job_skip(name, greatest(last_tick, skipped_to, '-infinity')) FROM saved_jobs;
 SELECT zk_job_pause(name) FROM saved_jobs WHERE state = 'paused';
--- A table that was saved with 1.2 lacks these two columns.
+-- to_jsonb also accepts a saved table that lacks these two columns.
 SELECT zk_job_set_retry(name, (j ->> 'retry_delay')::interval, (j ->> 'max_attempts')::integer)
 FROM saved_jobs s, to_jsonb(s) j;
