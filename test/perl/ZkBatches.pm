@@ -26,6 +26,10 @@ my %block = map { ($_->{name} => $_) } map { blocks_of("doc/$_.md") } qw(batches
 # The procedures of day_jobs.sql count as blocks, under the names that their comments begin with.
 my $day_jobs = PostgreSQL::Test::Utils::slurp_file('doc/examples/day_jobs.sql');
 $block{ lc $1 } = { text => $2 } while $day_jobs =~ /^-- ([\w-]+): [^\n]*\n(CREATE .*?^END \$\$;\n)/msg;
+
+# The head of that file has a schedule and a call.
+my ($day_schedule, $day_call) = $day_jobs =~ /^--   (.*;\n)/mg;
+$block{'fan-out-run'} = { text => $day_call };
 my %database = (src => 'shop', dst => 'history', dst2 => 'mirror', here => 'jobs');
 my ($zk, $node, $caller, %admin, %writer);
 
@@ -97,7 +101,7 @@ sub set_up
 	is(join(' ', map { sql($node, 'SELECT count(*) FROM event', $_) } qw(shop history)), '1 2500',
 		'the example moves the old rows');
 
-	# What doc/job-commands.md presupposes, and a second destination
+	# What day_jobs.sql presupposes, and a second destination
 	run($reader, "RESET ROLE; CREATE EXTENSION postgres_fdw; CREATE DATABASE mirror");
 	sql($node, q{CREATE EXTENSION zklock; SELECT zk_grant('archiver', 'fence')}, 'mirror');
 	foreach my $name (qw(shop history mirror))
@@ -114,7 +118,16 @@ CREATE USER MAPPING FOR PUBLIC SERVER $name OPTIONS (user 'archiver', password '
 GRANT USAGE ON FOREIGN SERVER $name TO archiver
 END
 	}
-	$follow->(qw(import fan-out fan-out-run));
+	run($reader, <<"END");
+CREATE SCHEMA AUTHORIZATION archiver;
+CREATE SCHEMA src AUTHORIZATION archiver;
+CREATE SCHEMA dst AUTHORIZATION archiver;
+$day_schedule
+SET ROLE archiver;
+IMPORT FOREIGN SCHEMA public LIMIT TO (item) FROM SERVER shop INTO src;
+IMPORT FOREIGN SCHEMA public LIMIT TO (item, zk_fence_remote) FROM SERVER history INTO dst
+END
+	$follow->(qw(fan-out fan-out-run));
 	run($reader, <<'END');
 RESET ROLE;
 CREATE SCHEMA dst2 AUTHORIZATION archiver;
