@@ -10,10 +10,10 @@ use POSIX ();
 use PostgreSQL::Test::Utils qw(append_to_file);
 use Test::More;
 use ZkBatchRig qw(start_rig stop_rig session_in caller_session run call_of batch tables await);
+use ZkPooler qw(has_pgbouncer start_pgbouncer);
 use ZkTest;
 
-my ($program) = grep { -x } map { "$_/pgbouncer" } (split /:/, $ENV{PATH}), '/usr/sbin';
-plan skip_all => 'no pgbouncer (package pgbouncer)' unless $program;
+plan skip_all => 'no pgbouncer (package pgbouncer)' unless has_pgbouncer();
 
 my (undef, $far) = start_rig("max_files_per_process = 64\nwork_mem = 64kB");
 my $plain = 'CREATE TABLE item (id int PRIMARY KEY)';
@@ -23,7 +23,7 @@ sub count_in { my ($place, $table) = @_; return run($place, "SELECT count(*) FRO
 my $dir = PostgreSQL::Test::Utils::tempdir_short();
 my $port = PostgreSQL::Test::Cluster::get_free_port();
 append_to_file("$dir/users", qq{"batch" "secret"\n});
-append_to_file("$dir/ini", <<"END");
+append_to_file("$dir/pgbouncer.ini", <<"END");
 [databases]
 * = host=127.0.0.1 port=@{[ $far->port ]}
 [pgbouncer]
@@ -35,15 +35,7 @@ auth_file = $dir/users
 pool_mode = transaction
 server_round_robin = 1
 END
-my $pooler = fork // die "fork: $!";
-if ($pooler == 0)
-{
-	open STDOUT, '>', "$dir/log" or POSIX::_exit(127);
-	open STDERR, '>&', \*STDOUT or POSIX::_exit(127);
-	exec $program, "$dir/ini" or POSIX::_exit(127);
-}
-END { local $? = $?; kill 'KILL', $pooler if $pooler; }
-await('pgbouncer', sub { -S "$dir/.s.PGSQL.$port" });
+start_pgbouncer($dir, $port);
 run('here', "ALTER SERVER $_ OPTIONS (SET port '$port')") foreach qw(live archive);
 
 # Each list has more than one page, and exceeds work_mem.
