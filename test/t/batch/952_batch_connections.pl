@@ -6,10 +6,9 @@ use strict;
 use warnings;
 
 use IO::Socket::INET;
-use POSIX ();
 use PostgreSQL::Test::Utils qw(append_to_file);
 use Test::More;
-use ZkBatchRig qw(start_rig stop_rig session_in caller_session run call_of batch tables await);
+use ZkBatchRig qw(start_rig stop_rig session_in caller_session run call_of batch tables);
 use ZkPooler qw(has_pgbouncer start_pgbouncer);
 use ZkTest;
 
