@@ -89,7 +89,7 @@ is_grammar_error(int code)
 {
 	int			category = ERRCODE_TO_CATEGORY(code);
 
-	return category == ERRCODE_SYNTAX_ERROR_OR_ACCESS_RULE_VIOLATION ||
+	return category == ERRCODE_TO_CATEGORY(ERRCODE_SYNTAX_ERROR) ||
 		category == ERRCODE_FEATURE_NOT_SUPPORTED ||
 		category == ERRCODE_DATA_EXCEPTION;
 }
