@@ -5,7 +5,7 @@
 use strict;
 use warnings;
 
-use BenchBatch qw(start_sides stop_sides start_home measure_batch);
+use BenchBatch qw(start_sides stop_sides start_home measure_batch measure_orders);
 use BenchCost;
 use BenchFenced qw(fenced_forms start_fenced run_fenced);
 use BenchInstructions qw(count_instructions statement_names);
@@ -46,7 +46,7 @@ sub measure_against
 	return;
 }
 
-# The batch procedures need version 1.7.
+# The batch procedures need version 1.7, and moves with children 1.10.
 sub compare_batches
 {
 	my ($bin) = @_;
@@ -62,6 +62,11 @@ sub compare_batches
 	{
 		my ($what, $field, @arguments) = @$case;
 		compare($what, both($what, sub { return measure_batch($_[0], @arguments) }, @homes), $field);
+	}
+	if ($homes[1]->query(q{SELECT to_regproc('zk_batch_move_with_children')}) ne '')
+	{
+		my $what = 'orders with their children: CPU time for a row';
+		compare($what, both($what, sub { return measure_orders($_[0], 'together', 5000) }, @homes), 'cpu');
 	}
 	$_->stop foreach @homes;
 	stop_sides();
