@@ -125,7 +125,8 @@ sub try_case
 	return (@faults, $other->() eq $other_before ? () : 'the unlisted table has changed');
 }
 
-foreach my $seed (map { /(\d+)-(\d+)/ ? $1 .. $2 : $_ } split /,/, $ENV{FAMILY_CASES} // '1-12')
+# In case 458, the application connects two families while the batch searches for a bad one.
+foreach my $seed (map { /(\d+)-(\d+)/ ? $1 .. $2 : $_ } split /,/, $ENV{FAMILY_CASES} // '1-12,458')
 {
 	my $case = generate_family_case($seed);
 	my @faults = try_case($case);
