@@ -7,6 +7,7 @@
  *
  * An index on a part of a composite key can suffice. For (order_id, line_no), one on order_id does. For
  * (tenant_id, order_id), one on tenant_id does not. Only the statistics of the referenced table tell those apart.
+ * Without statistics, the index needs all columns.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -18,29 +19,31 @@
 #include "backend/batch/family_indexes.h"
 #include "backend/batch/template.h"
 
-/* Do the statistics of the table, or of a partition, show more than 100 rows for each value of a {column}? */
-static const char *const has_few_values =
-"SELECT EXISTS (SELECT FROM pg_class c "
-"  JOIN pg_namespace n ON n.oid = relnamespace "
-"  JOIN pg_stats ON (schemaname, tablename) = (nspname, relname) "
-"  WHERE c.oid = ANY ('{tree}'::oid[]) "
-"    AND " ZKL_COLUMN_NAME " = {column} "
-"    AND n_distinct > 0 AND reltuples > 100 * n_distinct)";
+/* Do the statistics of the table and its partitions show that no value of a {column} has more than 100 rows? */
+static const char *const is_selective =
+"SELECT bool_and(greatest(reltuples * most_common_freqs[1], reltuples / nullif(n_distinct, 0)) <= 100) IS TRUE "
+"FROM pg_class c "
+"JOIN pg_namespace n ON n.oid = relnamespace "
+"JOIN pg_stats ON (schemaname, tablename) = (nspname, relname) "
+"WHERE c.oid = ANY ('{tree}'::oid[]) "
+"  AND " ZKL_COLUMN_NAME " = {column}";
 
 /*
  * Returns the {columns} as a list for CREATE INDEX if the table, or one of its partitions, has no index for them.
  * Otherwise returns null.
  *
- * An index counts if it has one of the {selective} columns, in that column's collation, and only {columns} before it.
+ * An index counts if it begins with all {columns}, or with some that include a {selective} one. The last of
+ * those must have its column's collation.
  * A partial index counts if it omits only nulls in those columns.
  */
 static const char *const find_missing_index =
-"WITH wanted AS (SELECT attrelid, attnum, attname, attcollation, place, name IN ({selective}) AS is_selective "
+"WITH wanted AS (SELECT attrelid, attnum, attname, attcollation, place, "
+"    name = ANY (ARRAY[{selective}]::text[]) AS is_selective "
 "  FROM unnest(ARRAY[{columns}]) WITH ORDINALITY k (name, place) "
 "  JOIN pg_attribute ON attrelid = ANY ('{tree}'::oid[]) AND " ZKL_COLUMN_NAME " = name), "
 "indexed AS (SELECT indrelid "
 "  FROM wanted JOIN pg_index ON indrelid = attrelid, generate_series(0, indnkeyatts - 1) i "
-"  WHERE indisvalid AND is_selective "
+"  WHERE indisvalid AND (is_selective OR i + 1 = cardinality(ARRAY[{columns}])) "
 "    AND (indkey[i], indcollation[i]) = (attnum, attcollation) "
 "    AND (indkey::int2[])[0:i] <@ ARRAY(SELECT attnum FROM wanted WHERE attrelid = indrelid) "
 "    AND (indpred IS NULL OR string_to_array(pg_get_expr(indpred, indrelid, true), ' AND ') "
@@ -79,7 +82,7 @@ names_of(const List *columns)
 	return names->data;
 }
 
-/* Returns the columns of a key that narrow a search to a few rows. If none does so alone, returns all. */
+/* Returns the columns of a key that each narrow a search to a few rows. */
 static const List *
 selective_columns(const ZklForeignKey *key)
 {
@@ -92,12 +95,12 @@ selective_columns(const ZklForeignKey *key)
 	{
 		ZklKeyColumn *column = list_nth(key->columns, i);
 		char	   *name = quote_literal_cstr(column->referenced);
-		char	   *sql = zkl_fill(has_few_values, "tree", target->table.tree, "column", name, NULL);
+		char	   *sql = zkl_fill(is_selective, "tree", target->table.tree, "column", name, NULL);
 
-		if (!zkl_is_true(read_catalog(target, sql)))
+		if (zkl_is_true(read_catalog(target, sql)))
 			selective = lappend(selective, column);
 	}
-	return selective != NIL ? selective : key->columns;
+	return selective;
 }
 
 /* Warns if the side's table has no index on the referring columns of a key. */

@@ -70,6 +70,8 @@ ALTER TABLE part ATTACH PARTITION others DEFAULT;
 CREATE INDEX ON one ("Item")
 END
 is(advice_for($partitioned), on_both('"Item"'), 'one partition lacks the index');
+unlike(batch('move_with_children', more => q{children => '{part}', dry_run => true}),
+	qr/CONCURRENTLY/, 'which cannot be created concurrently');
 is(advice_for(qq{$partitioned; CREATE INDEX ON others ("Item")}), '', 'each partition has its own');
 
 my $tenants = <<'END';
@@ -81,6 +83,16 @@ END
 is(advice_for($tenants), on_both('tenant, item'), 'an index on only a column with few values');
 is(advice_for("$tenants; CREATE INDEX ON part ($_)"), '', "a composite key with an index on ($_)")
   foreach 'tenant, item', 'item, tenant', 'item';
+
+my %unselective = (
+	'no statistics' => $tenants =~ s/ANALYZE item/ALTER TABLE item SET (autovacuum_enabled = off)/r,
+	'one large tenant among small ones' => $tenants =~ s/n % 2/greatest(n, 200)/r,
+	'many rows for each tenant and each id' => $tenants =~ s{n % 2, n (.*)300}{n % 110, n / 110 ${1}12100}r);
+foreach my $what (sort keys %unselective)
+{
+	is(advice_for($unselective{$what}), on_both('tenant, item'), "$what: an index on the tenant does not serve");
+	is(advice_for("$unselective{$what}; CREATE INDEX ON part (tenant, item)"), '', 'one on both columns does');
+}
 
 stop_rig();
 done_testing();
