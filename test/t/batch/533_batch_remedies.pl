@@ -91,6 +91,8 @@ foreach my $case ([qw(live live "Zk")], [qw(live archive "Zk")], [qw(here here p
 	run($caller, run_due($job, "SELECT zk_lock_acquire('items'); $call; SELECT zk_lock_release('items')"));
 	is(ids($from) . '/' . ids('archive'), '/1', "a job moves the row under the guard's lock");
 }
+$caller->send(call_of('purge', more => q{resource => 'items'}));
+like(hint($caller->wait), qr/^55000 Acquire it with zk_lock_acquire first/, 'a lock that is not held');
 $caller->quit;
 
 my $quotes = qr/double quotes.*'"Order Details"'/;
