@@ -75,6 +75,13 @@ declaration_fault(const TriggerData *call)
 	return NULL;
 }
 
+/* Returns the table's quoted name, with its schema. */
+static const char *
+qualified_name(Oid table)
+{
+	return quote_qualified_identifier(get_namespace_name(get_rel_namespace(table)), get_rel_name(table));
+}
+
 /* Returns the quoted name of the table on which this relation's guard belongs, or a placeholder. */
 static const char *
 table_to_guard(Relation relation)
@@ -89,7 +96,7 @@ table_to_guard(Relation relation)
 		ancestors = get_partition_ancestors(table);
 	if (ancestors != NIL)
 		table = llast_oid(ancestors);
-	return quote_qualified_identifier(get_namespace_name(get_rel_namespace(table)), get_rel_name(table));
+	return qualified_name(table);
 }
 
 /* Returns the statement that creates a valid guard in place of this trigger. Unknown parts are placeholders. */
@@ -100,6 +107,12 @@ valid_declaration(const TriggerData *call)
 	const char *schema = get_namespace_name(get_func_namespace(trigger->tgfoid));
 	const char *prefix = trigger->tgargs[0];
 	const char *column = zkl_column_find(call) != NULL ? trigger->tgargs[1] : "column";
+
+	/* TRUNCATE has no keys, so its guard needs a lock for the whole table. */
+	if ((trigger->tgtype & TRIGGER_TYPE_EVENT_MASK) == TRIGGER_TYPE_TRUNCATE)
+		return psprintf("CREATE TRIGGER %s BEFORE TRUNCATE ON %s EXECUTE FUNCTION %s.zk_fence_guard('all-keys');",
+						quote_identifier(trigger->tgname), qualified_name(RelationGetRelid(call->tg_relation)),
+						quote_identifier(schema));
 
 	if (prefix[0] == '\0')
 		prefix = "prefix/";

@@ -217,6 +217,11 @@ END
 	must(qq{DROP TRIGGER "My guard" ON "My orders"; $corrected});
 	is(outcome('INSERT INTO "My orders" VALUES (1)', 1), 'ok', "$side: the hint quotes its names");
 
+	set_up($partitioned, "CREATE TRIGGER whole BEFORE TRUNCATE ON early EXECUTE FUNCTION zk_fence_guard($arguments)");
+	($corrected) = attempt('TRUNCATE early') =~ /HINT: .*(CREATE .*)/;
+	must("DROP TRIGGER whole ON early; $corrected");
+	is(outcome('TRUNCATE early'), 'ZK004', "$side: the hint for a guard of TRUNCATE keeps that guarded");
+
 	set_up('CREATE VIEW orders AS SELECT 1 AS tenant, 1 AS day;', $guard =~ s/AFTER/INSTEAD OF/r);
 	like(attempt($insert, 1), qr/42P17: .* ON underlying_table /s, "$side: a view is refused");
 
@@ -259,6 +264,8 @@ sub test_reports
 	my %truncatable = (
 		orders => "$table $guard",
 		late => "$tree $guard DROP TRIGGER whole ON late",
+		later => "$tree $guard DROP TRIGGER whole ON late; ALTER TABLE late RENAME TO later;"
+		  . join('', map { "ALTER TABLE $_ ENABLE ALWAYS TRIGGER whole;" } qw(orders early)),
 		early => "$inherited $whole" . on($guard, qw(orders early)));
 	foreach my $name (sort keys %truncatable)
 	{
