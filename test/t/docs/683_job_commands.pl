@@ -108,6 +108,26 @@ ok($node{pg2}->poll_query_until('postgres', q{SELECT bool_or(status = 'succeeded
 is(balances(), '20|3000', 'and it does its work');
 is(problems('pg2'), '', 'zk_check() accepts the job');
 is(sql($ledger, q{SELECT detail FROM zk_check() WHERE status <> 'ok'}), '', 'and the guard');
+
+# Another program holds the only account that is due, and commits while the job waits for it.
+sql($ledger, 'UPDATE account SET due = 5 WHERE id = 7');
+paste($_) foreach qw(accounts-guard accounts-job);
+my ($other, $job) = map { session_on($_) } @servers;
+$other->query(<<'END');
+SET ROLE app;
+BEGIN;
+SELECT zk_xact_lock_acquire('account/7');
+SELECT zk_fence_present('ledger.zk_fence_remote', 'account/7');
+UPDATE ledger.account SET balance = balance + 1 WHERE id = 7;
+END
+$job->send('SET ROLE app; CALL bill()');
+$node{pg2}->poll_query_until('jobs', q{SELECT count(*) = 1 FROM zk_locks WHERE name = 'account/7'})
+  or die 'the job does not wait';
+$other->query('COMMIT');
+unlike($job->wait, qr/ERROR/, 'a job with a lock for each account waits for another writer');
+is(balances(), "20|2999\n26|1", 'and keeps its change');
+$_->quit foreach $other, $job;
+is(sql($ledger, q{SELECT detail FROM zk_check() WHERE status <> 'ok'}), '', 'zk_check() accepts that guard');
 is(unused_blocks(), 'unsafe-move', 'every block was used, except the one that 815_batches runs');
 
 $_->stop foreach values %node;
