@@ -18,6 +18,8 @@
 #include "common/string.h"
 #include "mb/pg_wchar.h"
 #include "pgtime.h"
+#include "utils/builtins.h"
+#include "utils/lsyscache.h"
 
 #include "backend/messages.h"
 #include "common/encoding.h"
@@ -78,4 +80,12 @@ zkl_errhint_access(void)
 		return errhint("Grant readwrite on the prefix \"%s/\" to the role of the user in zklock.credentials_file, with etcdctl role grant-permission --prefix=true.",
 					   zkl_text_for_message(zkl_root));
 	return errhint("Compare zklock.acl and zklock.credentials_file of all servers with the ACL of the lock's node, which zkCli.sh getAcl shows.");
+}
+
+char *
+zkl_qualified_name(Oid relation)
+{
+	const char *schema = get_namespace_name(get_rel_namespace(relation));
+
+	return quote_qualified_identifier(schema, get_rel_name(relation));
 }

@@ -16,6 +16,9 @@ extern char *zkl_text_for_message(const char *utf8);
 /* What a message calls the lock of this name: lock "x", or semaphore "x". palloc'd. */
 extern char *zkl_lock_label(const char *name);
 
+/* Returns the quoted name of an existing relation, with its schema. Reads the catalog. */
+extern char *zkl_qualified_name(Oid relation);
+
 /* Copies valid UTF-8. Text that does not fit is cut and ends in a hash, so that it stays distinct. */
 extern void zkl_copy_utf8(char *to, size_t size, const char *utf8);
 

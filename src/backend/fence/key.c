@@ -24,6 +24,7 @@
 
 #include "backend/fence/column.h"
 #include "backend/fence/key.h"
+#include "backend/messages.h"
 
 #define KEY_GUARD_TYPE \
 	(TRIGGER_TYPE_AFTER | TRIGGER_TYPE_ROW | TRIGGER_TYPE_INSERT | TRIGGER_TYPE_UPDATE | TRIGGER_TYPE_DELETE)
@@ -75,13 +76,6 @@ declaration_fault(const TriggerData *call)
 	return NULL;
 }
 
-/* Returns the table's quoted name, with its schema. */
-static const char *
-qualified_name(Oid table)
-{
-	return quote_qualified_identifier(get_namespace_name(get_rel_namespace(table)), get_rel_name(table));
-}
-
 /* Returns the quoted name of the table on which this relation's guard belongs, or a placeholder. */
 static const char *
 table_to_guard(Relation relation)
@@ -96,7 +90,7 @@ table_to_guard(Relation relation)
 		ancestors = get_partition_ancestors(table);
 	if (ancestors != NIL)
 		table = llast_oid(ancestors);
-	return qualified_name(table);
+	return zkl_qualified_name(table);
 }
 
 /* Returns the statement that creates a valid guard in place of this trigger. Unknown parts are placeholders. */
@@ -111,7 +105,7 @@ valid_declaration(const TriggerData *call)
 	/* TRUNCATE has no keys, so its guard needs a lock for the whole table. */
 	if ((trigger->tgtype & TRIGGER_TYPE_EVENT_MASK) == TRIGGER_TYPE_TRUNCATE)
 		return psprintf("CREATE TRIGGER %s BEFORE TRUNCATE ON %s EXECUTE FUNCTION %s.zk_fence_guard('all-keys');",
-						quote_identifier(trigger->tgname), qualified_name(RelationGetRelid(call->tg_relation)),
+						quote_identifier(trigger->tgname), zkl_qualified_name(RelationGetRelid(call->tg_relation)),
 						quote_identifier(schema));
 
 	if (prefix[0] == '\0')

@@ -38,16 +38,11 @@
 #include "utils/tuplestore.h"
 
 #include "backend/job/target.h"
+#include "backend/messages.h"
 #include "common/compat.h"
 
 #define IMPORT_HINT \
 	"Import the view zk_fence_remote from the target database with postgres_fdw, and name the foreign table with its schema."
-
-static char *
-qualified_name(Oid relation)
-{
-	return quote_qualified_identifier(get_namespace_name(get_rel_namespace(relation)), get_rel_name(relation));
-}
 
 static ForeignServer *
 server_of(Oid foreign_table)
@@ -85,19 +80,19 @@ zkl_target_check(Oid target)
 	if (get_rel_relkind(target) != RELKIND_FOREIGN_TABLE)
 		ereport(ERROR,
 				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
-				 errmsg("target %s is not a foreign table", qualified_name(target)),
+				 errmsg("target %s is not a foreign table", zkl_qualified_name(target)),
 				 errhint(IMPORT_HINT)));
 	extension = getExtensionOfObject(ProcedureRelationId, handler_of(target));
 	if (!OidIsValid(extension) || extension != get_extension_oid("postgres_fdw", true))
 		ereport(ERROR,
 				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
-				 errmsg("target %s is not a foreign table of postgres_fdw", qualified_name(target)),
+				 errmsg("target %s is not a foreign table of postgres_fdw", zkl_qualified_name(target)),
 				 errhint(IMPORT_HINT)));
 	if (!has_column(target, "resource", TEXTOID) || !has_column(target, "token", INT8OID) ||
 		!has_column(target, "tick", TIMESTAMPTZOID) || !has_column(target, "passed", BOOLOID))
 		ereport(ERROR,
 				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
-				 errmsg("target %s does not have the columns of zk_fence_remote", qualified_name(target)),
+				 errmsg("target %s does not have the columns of zk_fence_remote", zkl_qualified_name(target)),
 				 errhint(IMPORT_HINT)));
 }
 
@@ -106,7 +101,7 @@ static char *
 checked_name(Oid target)
 {
 	zkl_target_check(target);
-	return qualified_name(target);
+	return zkl_qualified_name(target);
 }
 
 static void
@@ -133,7 +128,7 @@ query_value(Oid target, const char *sql, const char *string, int64 token, const 
 	bool		isnull = true;
 	int			result;
 
-	context.arg = qualified_name(target);
+	context.arg = zkl_qualified_name(target);
 	error_context_stack = &context;
 	if (!ActiveSnapshotSet())
 		EnsurePortalSnapshotExists();
@@ -169,7 +164,7 @@ insert_row(Oid target, const char *row, const char *resource, int64 token, const
 	if (!query_value(target, sql, resource, token, tick, &passed))
 		ereport(ERROR,
 				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
-				 errmsg("target %s did not check the fencing token", qualified_name(target)),
+				 errmsg("target %s did not check the fencing token", zkl_qualified_name(target)),
 				 errhint(IMPORT_HINT)));
 	return DatumGetBool(passed);
 }
@@ -322,7 +317,7 @@ zkl_target_refuse_other_writes(Oid target, const char *job)
 	if (OidIsValid(relation))
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("job \"%s\" writes to %s, which is not in its target", job, qualified_name(relation)),
+				 errmsg("job \"%s\" writes to %s, which is not in its target", job, zkl_qualified_name(relation)),
 				 errdetail("That write would not commit together with the tick."),
 				 errhint("Write only to the target and to temporary tables. Use a separate job for each destination database.")));
 	if (zkl_target_connections(target) > 1)
