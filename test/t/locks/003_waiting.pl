@@ -80,6 +80,10 @@ sub check_ends
 	else
 	{
 		poll_until(sub { contenders($zk, 'waiting') == 1 + @waiters }) // die 'the waiters do not queue';
+
+		# The worker needs the answers too. A request without one times out with ZK003.
+		my $answered = "SELECT count(ahead) FROM zk_locks WHERE name = 'waiting'";
+		poll_until(sub { $control->query($answered) eq scalar @waiters }) // die 'the worker has no answer';
 		$worse->();
 	}
 
