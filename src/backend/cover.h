@@ -41,6 +41,12 @@ extern bool zkl_any_reported;
 extern void zkl_note_reported(const char *name);
 
 /*
+ * The client uses its locks again, so it takes a reported lapse to be over. A covered hold stays reported only
+ * if its cover does. A release is no such use, because the error may still be on its way to the outer holder.
+ */
+extern void zkl_forget_covered_reports(void);
+
+/*
  * This hold is lost, forgotten or no longer backend-level, so it covers nothing. zkl_uncover() looks at the
  * covered holds only after such a call for one of their names. Allocates nothing.
  */

@@ -267,6 +267,14 @@ sub fail_if_doomed
 	return;
 }
 
+# The backend uses its locks again, so the report of a lapse that is over no longer counts.
+sub forget_past_reports
+{
+	my ($self) = @_;
+	$self->{locks}{$_}{told} = 0 foreach grep { !$self->is_uncertain($_) } @NAMES;
+	return;
+}
+
 # A statement that does not pass after a loss needs all locks to be certain.
 sub start_query
 {
@@ -274,9 +282,7 @@ sub start_query
 	@{ $self->{transaction} }{qw(depends worked)} = (1, 1);
 	$self->notice_losses;
 	$self->fail_if_doomed;
-
-	# The backend uses its locks again, so the report of a lapse no longer counts.
-	$_->{told} = 0 foreach values %{ $self->{locks} };
+	$self->forget_past_reports;
 	return;
 }
 
@@ -367,6 +373,7 @@ sub do_acquire
 	my $transaction = $self->{transaction};
 	fail('25001') if $step->{how} eq 'procedure' && $transaction->{explicit};
 	$self->check_request_after_loss($step);
+	$self->forget_past_reports;
 	$self->check_mode($_, $mode) foreach @$names;
 	if ($self->would_wait($step))
 	{
@@ -482,9 +489,9 @@ sub own_token
 	my @lost = $self->lost_names;
 	$self->fail_if_doomed;
 	$self->fail_lost(@lost) if @lost;
+	$self->forget_past_reports;
 	fail('55000') unless $self->held_modes($name);
 	$self->fail_lost($self->uncertain_names) if $self->{lapsed};
-	$lock->{told} = 0;
 	return $lock->{token};
 }
 
@@ -495,7 +502,9 @@ sub do_is_held
 	my ($self, $step) = @_;
 	my $name = $step->{name};
 	$self->{locks}{$name}{told} = $self->is_uncertain($name) ? 1 : 0;
-	return $self->held_modes($name) && !$self->is_uncertain($name) ? 't' : 'f';
+	return 'f' if !$self->held_modes($name) || $self->is_uncertain($name);
+	$self->forget_past_reports;
+	return 't';
 }
 
 # ---------------------------------------------------------------------
