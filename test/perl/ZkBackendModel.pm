@@ -17,7 +17,8 @@
 #	kept	the same for released holds that last until the transaction ends
 #	lost	whether that grant is lost, while the transaction still has it
 #	old		the backend-level holds of lost grants
-#	told	whether the loss, or a lapse, has been reported to the connection
+#	told	whether the loss, or a lapse, has been reported to the connection; "past", if that report
+#			counts for the old holds, but not for the next loss
 #	other	the other connection's hold, with mode and token
 #	mark	the committed mark
 #
@@ -275,6 +276,14 @@ sub forget_past_reports
 	return;
 }
 
+# Any lock call, even a release, notices that a lapse is over. The next loss then needs its own report.
+sub notice_end_of_lapse
+{
+	my ($self) = @_;
+	$self->{locks}{$_}{told} &&= 'past' foreach grep { !$self->is_uncertain($_) } @NAMES;
+	return;
+}
+
 # A statement that does not pass after a loss needs all locks to be certain.
 sub start_query
 {
@@ -300,6 +309,7 @@ sub lose
 	my $lock = $self->{locks}{$name};
 	move_holds($lock->{holds}, $lock->{old});
 	$lock->{lost} = 1;
+	$lock->{told} = 0 if ($lock->{told} // '') eq 'past';
 	delete $self->{transaction}{uncovered}{$name} if $self->{transaction};
 	$self->forget_ended_grants;
 	return;
@@ -761,6 +771,7 @@ sub perform
 	{
 		delete $self->{transaction}{uncovered};
 		$self->notice_losses;
+		$self->notice_end_of_lapse;
 	}
 	$self->start_query if $is_query{ $step->{kind} } || $self->{in_block};
 	my $result = $self->result_of($step);
