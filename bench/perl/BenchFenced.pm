@@ -48,6 +48,20 @@ sub fenced_forms
 	return @forms;
 }
 
+# Guards the table "orders" as the guide of the server's version does. The guard by a key needs version 1.11.
+sub guard_tenants
+{
+	my ($server) = @_;
+	my $has_key = $server->query(<<'END') eq 't';
+SELECT string_to_array(extversion, '.')::int[] >= '{1,11}' FROM pg_extension WHERE extname = 'zklock'
+END
+	$server->query($has_key ? <<'END' : BenchServer::slurp('doc/examples/tenant_guard.sql'));
+CREATE TRIGGER guard AFTER INSERT OR UPDATE OR DELETE ON orders
+	FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('tenant/', 'tenant', 'key')
+END
+	return;
+}
+
 # Returns the server that acquires the lock, and then its two targets. $bin is as for BenchServer.
 sub start_fenced
 {
@@ -57,11 +71,10 @@ sub start_fenced
 	$server{without_worker}->query('CREATE EXTENSION zklock');
 	$_->query(join('', map { "CREATE TABLE $_ (tenant int, token bigint);" } qw(unguarded journal invoice orders)) . <<'END') foreach values %server;
 CREATE TRIGGER guard BEFORE INSERT ON journal FOR EACH STATEMENT EXECUTE FUNCTION zk_fence_guard('tenant/1');
-CREATE TRIGGER guard BEFORE INSERT ON invoice FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('tenant/1', 'token');
-CREATE TRIGGER guard AFTER INSERT OR UPDATE OR DELETE ON orders
-	FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('tenant/', 'tenant', 'key')
+CREATE TRIGGER guard BEFORE INSERT ON invoice FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('tenant/1', 'token')
 END
 	my $holder = delete $server{holder};
+	guard_tenants($holder);
 	$holder->query('CREATE EXTENSION postgres_fdw; CREATE EXTENSION dblink');
 	$holder->query(<<"END") foreach keys %server;
 CREATE SERVER $_ FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '$work', port '${\ $server{$_}->port}', dbname 'postgres');
