@@ -128,6 +128,7 @@ $holder->query(q{SELECT zk_lock_release('alarm')});
 like($waiter->wait, qr/^\d+$/, 'so does one during the alarm');
 release_all();
 $etcd->disarm;
+wait_for_lease($server_a);
 
 # The events of a handover arrive after the waiter's lease has expired.
 $waiter->quit;
