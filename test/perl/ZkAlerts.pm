@@ -66,6 +66,9 @@ sub series_of
 sub firing_alerts
 {
 	my ($node, @examples) = @_;
+
+	# The exporter leaves out the jobs until the session's first heartbeat.
+	$node->poll_query_until('postgres', 'SELECT last_heartbeat IS NOT NULL FROM zk_session') or die 'no heartbeat';
 	my @series = map { series_of($node, $_) } @examples ? @examples : 'postgres_exporter';
 	my $file = PostgreSQL::Test::Utils::tempdir() . '/rules_test.yml';
 	append_to_file($file, join '', 'rule_files: [' . abs_path('doc/examples/prometheus-rules.yml') . "]\n",
