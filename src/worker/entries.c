@@ -618,7 +618,12 @@ publish_loss(int entryno, uint32 how, const char *cause)
 	old = pg_atomic_fetch_or_u32(&entry->flags, ZKL_FLAG_LOST | how);
 	pg_atomic_fetch_add_u32(&zkl_shared->losses, 1);
 	if (old & ZKL_FLAG_LET_GO)
+	{
+		/* count_let_go() does not count the lapse of a lost lock. */
+		if ((old & (ZKL_FLAG_UNCERTAIN | ZKL_FLAG_COUNTED)) == ZKL_FLAG_UNCERTAIN)
+			zkl_stats_count(entry->name, ZKL_OUTCOME_LOST, false, 0);
 		return;
+	}
 
 	zkl_stats_count(entry->name, ZKL_OUTCOME_LOST, false, 0);
 	/* of thousands that go together the tick says how many */

@@ -109,6 +109,39 @@ test_losses(void)
 	CHECK_INT(phase_of(2), ZKL_PHASE_FREE, "and freed");
 }
 
+/* A lapsed lock counts as one loss, whether the worker first sees its release or its loss. */
+static void
+test_lapsed_release_is_counted(void)
+{
+	for (int session_ends = 0; session_ends <= 1; session_ends++)
+	{
+		for (int release_first = 0; release_first <= 1; release_first++)
+		{
+			start_server();
+			(void) submit(0, "a", false);
+			turn();
+			if (!session_ends)
+				fake_remove(zkl_worker.coordinator, 0);
+			set_flag(0, ZKL_FLAG_UNCERTAIN | ZKL_FLAG_LET_GO);
+			if (release_first)
+				zkl_entries_answer_doorbell();
+			if (session_ends)
+				zkl_entries_lose_all();
+			turn();
+			CHECK_INT(counted[ZKL_OUTCOME_LOST], 1, "a lapsed lock that was released is one loss");
+			CHECK_INT(counted[ZKL_OUTCOME_RELEASED], 1, "and one release");
+		}
+	}
+
+	start_server();
+	(void) submit(0, "a", false);
+	turn();
+	set_flag(0, ZKL_FLAG_UNCERTAIN | ZKL_FLAG_LET_GO);
+	start_worker(false);
+	turn();
+	CHECK_INT(counted[ZKL_OUTCOME_LOST], 1, "a worker with a new session counts that loss too");
+}
+
 static void
 test_ending_waits_for_commits(void)
 {
@@ -402,6 +435,7 @@ main(void)
 {
 	test_requests();
 	test_losses();
+	test_lapsed_release_is_counted();
 	test_ending_waits_for_commits();
 	test_asked_back();
 	test_lease_word();

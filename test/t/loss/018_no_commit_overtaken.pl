@@ -93,7 +93,7 @@ foreach my $kind (sort keys %release)
 	like($holder->query("SELECT $release"), qr/WARNING:  ZK001: .* had lapsed.*\nf$/s, "$kind: a release says so");
 	$zk->proxy(1, 'pass');
 	wait_for_lease($node_a);
-	answer_becomes($node_a, "SELECT lost FROM zk_lock_stats WHERE name = '$name'", 1, "$kind: and counts as a loss");
+	is(sql($node_a, "SELECT lost FROM zk_lock_stats WHERE name = '$name'"), 1, "$kind: and counts as a loss");
 	$_->quit foreach $holder, $next;
 }
 {
