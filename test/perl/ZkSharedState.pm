@@ -126,12 +126,21 @@ my %actions = (
 	resume => sub { resume_worker(); return 'ok' },
 	stop => sub { stop_worker(); return 'ok' });
 
+# Wait until the previous case has left no entry. The worker can grant a lock before it has freed the
+# previous holder's entry. The library finds an entry by its name, and could then choose the old one.
+sub wait_for_free_entries
+{
+	poll_until(sub { other('SELECT count(*) FROM zk_locks') == 0 }) // croak 'the previous case has left a lock';
+	return;
+}
+
 # steps($name, \@steps, $expected): one test. The last step must have the expected outcome, and no
 # earlier one may fail. A step is a statement of the holder, or "ACTION:" or "ACTION: TEXT".
 sub steps
 {
 	my ($name, $steps, $expected) = @_;
 	my $holder = ZkWire->new($node, timeout => $PostgreSQL::Test::Utils::timeout_default);
+	wait_for_free_entries();
 	my $first = $holder->query(q{SET zklock.idle_loss = doom; SELECT pg_backend_pid(); SELECT zk_lock_acquire('x')});
 	croak $first->{message} if $first->{error};
 	$holder->{pid} = $first->{rows}[0];
