@@ -141,7 +141,7 @@ sub zkcli_sh
 		open STDIN, '<', '/dev/null';
 		open STDERR, '>', '/dev/null';
 		$ENV{CLASSPATH} = $self->class_path;
-		exec '/usr/share/zookeeper/bin/zkCli.sh', '-server', $self->direct_hosts($self->up), @command
+		exec '/usr/share/zookeeper/bin/zkCli.sh', '-waitforconnection', '-server', $self->direct_hosts($self->up), @command
 		  or POSIX::_exit(127);
 	}
 	my $output = do { local $/; <$out> } // '';
