@@ -56,6 +56,8 @@
 #	NAME move LISTEN TARGET	reset all connections, and go on with these addresses
 #	NAME freeze_at OP		freeze when the next request of type OP comes, which is lost (etcd only)
 #	NAME hold_at OP			the same, but pass lets that request go on
+#	NAME strand				after hold_at: reset the client's side, and pass; the held request stays in the network
+#	NAME deliver			let the stranded requests reach the server
 #	NAME goodbye			tell all clients that no more calls are taken than they have made (GOAWAY, etcd
 #							only), and go on with those: as a proxy does that stops, or finds a connection old
 #	NAME forget_session		the next client that comes back with a ZooKeeper session is
@@ -801,6 +803,20 @@ sub command
 	elsif ($verb eq 'cut')
 	{
 		reset_connection($_) foreach @mine;
+	}
+	elsif ($verb eq 'strand')
+	{
+		foreach my $conn (grep { defined $_->{held} } @mine)
+		{
+			hang_up($conn);
+			push @{ $route->{stranded} }, delete $connections{ $conn->{id} };
+		}
+		$route->{mode} = 'pass';
+	}
+	elsif ($verb eq 'deliver')
+	{
+		my @stranded = grep { defined $_->{held} } @{ $route->{stranded} } or return 'error no request is stranded';
+		syswrite $_->{socket}[1], $_->{out}[1] . delete $_->{held} foreach @stranded;
 	}
 	elsif ($verb eq 'goodbye')
 	{

@@ -1,4 +1,5 @@
 # An orphan is a key on a server's lease that no request owns. No request adopts it, and the worker deletes it.
+# No deletion hits a later key of the same name.
 
 use strict;
 use warnings;
@@ -61,6 +62,64 @@ foreach my $answer (qw(arrives is-lost))
 }
 $_->quit foreach $reader, $writer;
 $_->stop foreach $quick, $slow;
+
+# Calls a function, and returns when the proxy holds the next deletion.
+sub hold_deletion
+{
+	my ($cause) = @_;
+	$etcd->proxy(1, 'hold_at', 'delete');
+	$cause->();
+	poll_until(sub { $etcd->proxy(1, 'status') =~ /freeze/ }) // die 'no deletion is sent';
+	return;
+}
+
+{
+	my $node = zk_server('late', $etcd, conf => 'zklock.session_timeout = 12s');
+	my ($session, @others) = map { ZkTest::Session->new($node) } 0 .. 4;
+	my ($id) = session_and_lease('late');
+	my $key_of = sub { my ($lock, $place) = @_; return lock_directory($lock) . "/$id-" . ($place // 0) };
+	my $release = sub {
+		$session->query('SELECT zk_lock_release_all()');
+		poll_until(sub { sql($node, 'SELECT locks_used FROM zk_session') == 0 }) // die 'a request is left';
+	};
+	my $leave_orphans = sub {
+		my @keys = @_;
+		my (undef, $lease) = session_and_lease('late');
+		$etcd->txn([], [ map { EtcdCli::put_op($_, '', $lease) } splice @keys, 0, 100 ]) while @keys;
+	};
+
+	# A sweep has listed several batches of keys. Requests take some of those names before it reads them.
+	$release->();
+	hold_deletion(sub { $leave_orphans->(map { $key_of->('listed/n' . int($_ / 4), $_ % 4) } 0 .. 399) });
+	$etcd->delete($key_of->('listed/n0', $_)) foreach 0 .. 3;
+	$_->send(q{SELECT zk_lock_acquire('listed/n0', 'read')}) foreach @others;
+	answer_becomes($node, 'SELECT count(*) FROM zk_locks', 4, 'four requests come during a sweep');
+	$etcd->proxy(1, 'pass');
+	$_->wait foreach @others;
+	poll_until(sub { (() = $etcd->lsr(ROOT . '/listed')) <= 4 }) // die 'the sweep does not end';
+	unlike(log_since($node, 0), qr/is lost|of lock "listed\/n0"/, 'the sweep spares keys that are newer than its list');
+	$_->quit foreach @others;
+
+	# A deletion stays in the network while the worker reconnects, and gives the key's name to a new request.
+	my %causes = (
+		sweep => sub { $leave_orphans->($key_of->('sweep')) },
+		release => sub { $session->query(q{SELECT zk_xact_lock_acquire('release')}) });
+	foreach my $lock (qw(sweep release))
+	{
+		$release->();
+		hold_deletion($causes{$lock});
+		$etcd->proxy(1, 'strand');
+		$release->();
+		$session->query("SELECT zk_lock_acquire('$lock')");
+		is(join(' ', contenders($etcd, $lock)), "$id-0", "$lock: a new key has the name");
+		$etcd->proxy(1, 'deliver');
+		my $heartbeats = heartbeats($etcd, $node);
+		poll_until(sub { heartbeats($etcd, $node) > $heartbeats + 1 }) // die 'no heartbeats';
+		is(join(' ', contenders($etcd, $lock)), "$id-0", "$lock: the delayed deletion spares it");
+	}
+	$session->quit;
+	$node->stop;
+}
 
 # A restore brings a released key back. Other writes raise the revision before the server reconnects, so
 # its session goes on.

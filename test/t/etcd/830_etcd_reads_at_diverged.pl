@@ -83,6 +83,7 @@ await_session("coordinator_server <> '$third' AND trouble LIKE '%are not used: $
 like(sql($node, q{SELECT zk_lock_acquire('free')}), qr/^\d+$/, 'a good member grants locks');
 two_heartbeats();
 is(granted(), '', 'but not to the waiters that were first at the diverged one');
+answer_becomes($node, 'SELECT count(*) FROM zk_locks WHERE ahead = 1', 4, 'they have read their queues again');
 
 $etcd->delete($_) foreach @holders;
 like($waiter{$_}->wait, qr/^\d+$/m, "$_: granted after the release") foreach sort keys %waiter;

@@ -1,7 +1,5 @@
 # Each check of zk_tick_claim and zk_tick_done refuses by itself. The test edits the tick record as another
 # holder would have written it.
-#
-# Either coordinator will do.
 
 use strict;
 use warnings;
@@ -59,31 +57,67 @@ is(outcome($one->query("SELECT zk_tick_claim('$job', now() + '1 day', true)")), 
 is(claim(3), 'claimed', 'a later tick is claimed');
 is(claim(3, 'true', $two), 'null', 'a claimed tick is not claimed by another backend');
 
-# The first backend reads the record, and is stopped before it asks for the lock. The second one runs the tick
-# meanwhile. On a slow machine the read can time out instead.
-sub claim_behind_other
+# The first backend makes a call, and is stopped after it has asked for the record. $meanwhile runs before it goes on.
+# On a slow machine the read can time out instead, so $prepare starts a new job. Returns both outcomes.
+sub after_old_read
 {
-	start_job('done');
+	my ($prepare, $call, $meanwhile) = @_;
 	my ($worker, $backend) = (worker_of($node), $one->backend);
-	kill 'STOP', $worker;
-	$one->send("SELECT zk_tick_claim('$job', '2020-01-03Z', true)");
-	poll_until(sub { $one->answered || $two->query("SELECT wait_event_type FROM pg_stat_activity WHERE pid = $backend") eq 'Extension' });
-	kill 'STOP', $backend;
-	kill 'CONT', $worker;
-	my $other = claim(3, 'true', $two) . ' ' . outcome($two->query("SELECT zk_tick_done('$job')"));
-	nodes_become($zk, $job, 0);
-	kill 'CONT', $backend;
-	return "$other " . outcome($one->wait);
+	my $wait_event = "SELECT wait_event_type FROM pg_stat_activity WHERE pid = $backend";
+	my $outcomes;
+	poll_until(
+		sub {
+			$prepare->();
+			kill 'STOP', $worker;
+			$one->send(sprintf "SELECT $call", "'$job'");
+			poll_until(sub { $one->answered || $two->query($wait_event) eq 'Extension' });
+			kill 'STOP', $backend;
+			kill 'CONT', $worker;
+			$two->query("SELECT zk_tick_last('$job')");
+			my $other = $meanwhile->();
+			kill 'CONT', $backend;
+			$outcomes = "$other " . outcome($one->wait);
+			return $outcomes !~ /ZK003/;
+		});
+	return $outcomes;
 }
-my $race;
-poll_until(sub { ($race = claim_behind_other()) !~ /ZK003/ });
-is($race, 'claimed t null', 'a tick that ends between the read and the grant is not claimed again');
+
+sub other_runs_tick
+{
+	my ($retry) = @_;
+	my $outcomes = claim(3, $retry // 'false', $two) . ' ' . outcome($two->query("SELECT zk_tick_done('$job')"));
+	$two->query('SELECT zk_lock_release_all()');
+	nodes_become($zk, $job, 0);
+	return $outcomes;
+}
+
+my $claim = q{zk_tick_claim(%s, '2020-01-03Z')};
+my $has_run = sub { start_job('done', 'false') };
+is(after_old_read(sub { start_job('done') }, q{zk_tick_claim(%s, '2020-01-03Z', true)}, sub { other_runs_tick('true') }),
+	'claimed t null', 'a tick that ends between the read and the grant is not claimed again');
+is(after_old_read($has_run, $claim, \&other_runs_tick), 'claimed t null', 'nor is one without retry');
+is(after_old_read(sub { $job = 'job' . ++$jobs }, $claim, \&other_runs_tick), 'claimed t null', 'nor is a first tick');
+is(after_old_read($has_run, $claim, sub { $two->query("SELECT zk_tick_reset('$job')") . other_runs_tick() }),
+	'claimed t null', 'nor is one whose record was removed and created again');
+is(after_old_read($has_run, q{zk_tick_reset(%s, '2020-01-01Z')}, \&other_runs_tick), 'claimed t 55000',
+	'a reset does not undo a claim that it has not read');
+is(after_old_read(sub { start_job('claimed') }, 'zk_tick_done(%s)', sub { edit_record(qr/\A/, '') && 'written' }),
+	'written t', 'a tick ends although its record has a new version');
+is($two->query("SELECT zk_tick_last('$job') = '2020-01-02Z'"), 't', 'and the record says so');
+like($zk->stat(ROOT . "/.zklock/ticks/$job")->{ephemeralOwner}, qr/\A(?:0x)?0+\z/, 'a record belongs to no session');
 
 start_job('unfinished', 'false');
 is(claim(2, 'false'), 'null', 'a tick without retry is not repeated');
 start_job('unfinished');
 is(claim(3), '55000', 'a later tick does not pass an unfinished one');
 is(outcome($one->query("SELECT zk_lock_is_held('$job')")), 'f', 'a refused claim releases its lock');
+foreach my $function (qw(zk_lock_acquire zk_xact_lock_acquire))
+{
+	$one->query("BEGIN; SELECT $function('$job'); SAVEPOINT s");
+	is(claim(3) . $one->query("ROLLBACK TO s; SELECT zk_lock_is_held('$job'); COMMIT"), '55000t',
+		"a refused claim keeps the lock of $function");
+	release();
+}
 is(claim(2, 'false'), '55000', 'an unfinished tick is not claimed without retry');
 is(claim(2), 'claimed', 'it is claimed with retry');
 

@@ -84,9 +84,9 @@ sub plan_bursts
 # Hold all names of the round for that long, so that the others queue.
 sub block_for
 {
-	my ($round, $seconds) = @_;
+	my ($round, $seconds, $mode) = @_;
 	my $blocker = pick(@servers)->{blocker};
-	my $mode = @{ $round->{modes} } > 1 ? 'write' : 'exclusive';
+	$mode //= pick(@{ $round->{modes} });
 	my $list = join ',', @{ $round->{names} };
 	my $acquire = { sql => "SELECT zk_locks_acquire('{$list}', '$mode')", names => $round->{names}, mode => $mode };
 	my $release = { sql => 'SELECT zk_lock_release_all()', releases => 'all' };
@@ -97,25 +97,25 @@ sub block_for
 
 sub cut_connection
 {
-	my ($round) = @_;
 	my @command = (pick(qw(lose_reply lose_reply lose_request)), pick(@operations));
 	return $crowd->after(rand 0.2, sub { $zk->proxy(1, @command) });
 }
 
-# The new worker takes over the requests of the old one.
-sub restart_worker
+# The new workers take over the requests of the old ones, while readers hold and writers wait.
+sub restart_workers
 {
 	my ($round) = @_;
-	my $server = pick(@servers);
-	return $crowd->after(0.25 + rand 0.1, sub { kill 'TERM', $server->{ended_worker} = $server->{worker} });
+	block_for($round, 2, 'read');
+	$_->{ended_worker} = $_->{worker} foreach @servers;
+	return $crowd->after(0.25 + rand 0.1, sub { kill 'TERM', map { $_->{worker} } @servers });
 }
 
 my %faults = (
 	'no fault' => sub { },
 	'a short wait' => sub { block_for(shift, 0.4) },
-	'a long wait' => sub { block_for(shift, LONG_WAIT) },
+	'a long wait' => sub { block_for(shift, LONG_WAIT, 'write') },
 	'a cut connection' => \&cut_connection,
-	'a new worker' => \&restart_worker);
+	'a new worker' => \&restart_workers);
 
 sub find_worker
 {
