@@ -11,6 +11,7 @@ SHOW zklock.reserved_locks;
 SHOW zklock.new_directories_per_second;
 SHOW zklock.deadlock_detection;
 SHOW zklock.job_history;
+SHOW zklock.end_former_writer;
 SHOW zklock.ssl_ca_file;
 SHOW zklock.ssl_cert_file;
 SHOW zklock.ssl_key_file;
@@ -50,6 +51,7 @@ SET zklock.acquire_timeout = -1;
 \set VERBOSITY default
 SET zklock.backend_level = 'maybe';
 SET zklock.job_history = 'maybe';
+SET zklock.end_former_writer = 'maybe';
 SET zklock.idle_loss = 'ignore';
 SET zklock.hosts = 'localhost:2181';
 SET zklock.deadlock_detection = off;
