@@ -1,4 +1,5 @@
-# A batch works behind PgBouncer in transaction mode, and finds its socket among many descriptors.
+# A batch works behind PgBouncer in transaction mode, finds its socket among many descriptors, and gives
+# that socket keepalives.
 #
 # Either coordinator will do.
 
@@ -6,9 +7,9 @@ use strict;
 use warnings;
 
 use IO::Socket::INET;
-use PostgreSQL::Test::Utils qw(append_to_file);
+use PostgreSQL::Test::Utils qw(append_to_file slurp_file);
 use Test::More;
-use ZkBatchRig qw(start_rig stop_rig session_in caller_session run call_of batch tables);
+use ZkBatchRig qw(start_rig stop_rig session_in caller_session run call_of batch tables hold_at);
 use ZkPooler qw(has_pgbouncer start_pgbouncer);
 use ZkTest;
 
@@ -17,6 +18,27 @@ plan skip_all => 'no pgbouncer (package pgbouncer)' unless has_pgbouncer();
 my (undef, $far) = start_rig("max_files_per_process = 64\nwork_mem = 64kB");
 my $plain = 'CREATE TABLE item (id int PRIMARY KEY)';
 sub count_in { my ($place, $table) = @_; return run($place, "SELECT count(*) FROM $table"); }
+
+# Returns the seconds until the next keepalive of a purge that waits for its source. The kernel shows hundredths.
+sub seconds_to_keepalive
+{
+	tables(live => "$plain; INSERT INTO item VALUES (1)");
+	my $release = hold_at('live', 'DELETE', 1);
+	my $caller = caller_session();
+	$caller->send(q{SELECT zk_lock_acquire('watched');} . call_of('purge', more => q{resource => 'watched'}));
+	my $port = sprintf '%04X', $far->port;
+	my $timer;
+	poll_until(sub { run('live', 'SELECT count(*) FROM pg_locks WHERE NOT granted') }) // die 'the purge does not wait';
+	poll_until(sub { ($timer) = slurp_file('/proc/net/tcp') =~ /:$port 01 \S+ 02:(\w+)/ }) // die 'no keepalives';
+	$release->();
+	$caller->wait;
+	$caller->quit;
+	return hex($timer) / 100;
+}
+run('here', q{ALTER SERVER live OPTIONS (ADD keepalives_idle '7200')});
+cmp_ok(seconds_to_keepalive(), '<=', 10, 'a batch replaces the default keepalives of Linux');
+run('here', q{ALTER SERVER live OPTIONS (SET keepalives_idle '3600')});
+cmp_ok(seconds_to_keepalive(), '>', 3000, 'it keeps configured ones');
 
 # With round robin, successive transactions get different connections.
 my $dir = PostgreSQL::Test::Utils::tempdir_short();
