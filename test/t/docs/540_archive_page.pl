@@ -46,7 +46,7 @@ follow('access', @sides);
 set_prelude($_, take('password')) foreach @servers, @sides;
 follow('source', 'live');
 follow('destination', 'archive');
-on_both_sides(s/clerk/archiver/r) foreach $linked{timeouts} =~ /^(.* tcp_.*)$/mg;
+on_both_sides(s/clerk/archiver/r) foreach $linked{timeouts} =~ /^(.+)$/mg;
 sql($node{live}, take('trigger-grants'), 'shop');
 follow('command', @servers);
 follow('pgpass', @servers);

@@ -78,6 +78,8 @@ like(printed('pg2', 'SET ROLE app; CALL bill()'), qr/ERROR: .*token/, 'but refus
 paste('billing-after');
 my ($before, $after) = map { take("billing-$_") =~ /PROCEDURE (.*)/s } qw(before after);
 is($after =~ s/^.*-- added\n//mr, $before, 'the procedures differ in one line');
+is($node{pg2}->safe_psql('jobs', 'SHOW zklock.end_former_writer', extra_params => [qw(-U app)]), 'on',
+	"the job's role has the setting when it logs in");
 paste('billing-schedule');
 
 # The scheduled tick must not fall into this test.
