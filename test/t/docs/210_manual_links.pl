@@ -55,6 +55,13 @@ foreach my $page (sort @pages)
 	}
 	is("@missing", '', substr($page, length "$root/") . ' has no broken link');
 }
+my (undef, %alerts) = split /- alert: (\w+)/, slurp_file("$root/doc/examples/prometheus-rules.yml");
+cmp_ok(scalar keys %alerts, '>=', 20, 'the alerts are found');
+foreach my $name (sort keys %alerts)
+{
+	my ($page, $anchor) = $alerts{$name} =~ m{description: .* See (doc/[\w-]+\.md)#([\w-]+)\."};
+	ok($page && has_anchor("$root/$page", $anchor), "$name names a section that exists");
+}
 my @listed = slurp_file("$root/doc/examples/README.md") =~ /\]\(([^)]*)\)/g;
 is_deeply([ sort @listed ], [ sort grep { $_ ne 'README.md' } map { s{.*/}{}r } grep { -f } glob "$root/doc/examples/*" ],
 	'the index lists each example once');
