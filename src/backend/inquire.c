@@ -91,7 +91,7 @@ wait_a_little(ZklTime until, int ms)
 static void
 raise_no_answer(const ZklQuestion *question, int timeout)
 {
-	const char *trouble = zkl_trouble_text();
+	const char *trouble = zkl_trouble_text(ZKL_TROUBLES_OF_ERRORS);
 
 	ereport(ERROR,
 			(errcode(ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),

@@ -76,7 +76,10 @@ log_once(const ZklTlsReview *review, char *logged, size_t size, const char *text
 	snprintf(logged, size, "%s", text);
 }
 
-/* Describe a certificate whose renewal is overdue, and log that once a day. Returns false if there is none. */
+/*
+ * Describe a certificate whose renewal is overdue, and log that once a day. Returns false if there is none.
+ * doc/examples/postgres_exporter.yml recognizes the text.
+ */
 static bool
 warn_of_expiry(ZklTlsReview *review, const ZklTlsReport *report, char text[ZKL_TLS_TEXT_SIZE])
 {
@@ -131,10 +134,8 @@ zkl_tls_review(ZklTlsReview *review, bool has_connected, bool is_connected)
 		snprintf(fault, sizeof(fault), "%s; new connections fail if %s checks client certificates", report.flaw,
 				 review->coordinator);
 	set_trouble(review, ZKL_TROUBLE_TLS_FILES, unusable && !refused ? fault : "");
-	if (fault[0] == '\0')
-		set_trouble(review, ZKL_TROUBLE_TLS_WARNING, expiry);
-	else
-		set_trouble(review, ZKL_TROUBLE_TLS_WARNING, unusable && !refused ? "" : fault);
+	set_trouble(review, ZKL_TROUBLE_TLS_WARNING, unusable && !refused ? "" : fault);
+	set_trouble(review, ZKL_TROUBLE_EXPIRY, expiry);
 	log_once(review, review->logged_fault, sizeof(review->logged_fault), fault,
 			 refused ? "A change of zklock.hosts takes effect only after the correction." : NULL);
 	log_once(review, review->logged_skipped, sizeof(review->logged_skipped), report.skipped,

@@ -95,6 +95,29 @@ tests:
           - {labels: '{alertname="ZklockJobWorkMissing"}', value: 1}
           - {labels: '{alertname="ZklockTickInFuture"}', value: 1}
 
+  - name: an expiry, and later other trouble; the server "old" has the queries of 1.12
+    interval: 1m
+    input_series:
+      - {series: 'zklock_session_trouble{server_name="old"}', values: '1x90'}
+      - {series: 'zklock_session_trouble{server_name="new"}', values: '1x90'}
+      - {series: 'zklock_session_certificate_expires{server_name="new"}', values: '1x60 0x30'}
+      - {series: 'zklock_session_other_trouble{server_name="new"}', values: '0x30 1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, server_name) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="ZklockTrouble", server_name="old"}', value: 1}
+          - {labels: '{alertname="ZklockCertificateExpires", server_name="new"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing", server_name="new"})
+        eval_time: 55m
+        exp_samples:
+          - {labels: '{alertname="ZklockTrouble"}', value: 1}
+          - {labels: '{alertname="ZklockCertificateExpires"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing", server_name="new"})
+        eval_time: 70m
+        exp_samples:
+          - {labels: '{alertname="ZklockTrouble"}', value: 1}
+
   - name: a forgotten pause
     interval: 1m
     input_series:

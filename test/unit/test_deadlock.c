@@ -176,7 +176,7 @@ zkl_holds_find(const char *name)
 }
 
 char *
-zkl_trouble_text(void)
+zkl_trouble_text(uint32 causes)
 {
 	return NULL;
 }

@@ -135,7 +135,7 @@ zkl_locks_view(PG_FUNCTION_ARGS)
 static const char *
 all_trouble(void)
 {
-	const char *worker = zkl_trouble_text();
+	const char *worker = zkl_trouble_text(ZKL_TROUBLES_ALL);
 	const char *config = zkl_config_trouble();
 
 	if (zkl_config_is_disabled() || worker == NULL)
