@@ -18,6 +18,11 @@
 /* This bounds the memory and the searches of a loop whose target is down. */
 #define MAX_NOTES 1000
 
+/* A refused relation does not count, because a job may visit all relations without any fencing. */
+static const char *const fencing_functions[] = {
+	"zk_fence_present", "zk_fence_check", "zk_fence_once", "zk_fence_require"
+};
+
 /* An element of ZklStarted.caught. Its key is InvalidOid and "" if no presentation has failed. */
 typedef struct Note
 {
@@ -106,11 +111,14 @@ zkl_caught_note_if_fencing(void)
 			note_error(InvalidOid, "", "");
 			break;
 
-			/* These errors can keep zk_fence_present from being called. */
-		case ERRCODE_UNDEFINED_FUNCTION:
+			/* These errors can keep a token from being presented. */
 		case ERRCODE_UNDEFINED_TABLE:
+			note_error(InvalidOid, "", "zk_fence_remote");
+			break;
+		case ERRCODE_UNDEFINED_FUNCTION:
 		case ERRCODE_INSUFFICIENT_PRIVILEGE:
-			note_error(InvalidOid, "", "zk_fence_");
+			for (int i = 0; i < lengthof(fencing_functions); i++)
+				note_error(InvalidOid, "", fencing_functions[i]);
 			break;
 		default:
 			break;
