@@ -44,12 +44,13 @@ my %mixes = (
 	'downgrades' => { kinds => [qw(single downgrade)], width => 3 },
 	'tries' => { kinds => [qw(single single downgrade semaphore)], width => 3, hows => ['try'], repeats => 6 },
 	'several locks' => { kinds => [qw(single several)], width => 6 },
+	'new names' => { kinds => [qw(single transaction)], width => 60, repeats => 3, is_new => 1 },
 	'semaphores' => { kinds => ['semaphore'] },
 	'ticks' => { kinds => ['claim'], width => 6 },
 	'everything' => { kinds => [ program_kinds() ] });
 
 # The proxy's names of the requests that create, delete and read.
-my @operations = on_etcd() ? qw(create create delete read) : (15, 14, 2, 12);
+my @operations = on_etcd() ? qw(create create delete read) : (15, 14, 19, 2, 12);
 
 my %stopped;
 END { kill 'CONT', keys %stopped; }
@@ -149,8 +150,8 @@ sub run_round
 	my $round = { %defaults, %{ $mixes{$mix} }, number => ++$rounds };
 
 	# A name is new or in use. Some are a prefix or the parent of another one.
-	my @suffixes = ('n', 'n1', 'n/1', 'x', 'y', 'z')[ 0 .. $round->{width} - 1 ];
-	$round->{names} = [ map { 'crowd/' . pick('old', 'old', $rounds) . $_ } @suffixes ];
+	my @suffixes = ('n', 'n1', 'n/1', map { "x$_" } 1 .. 60)[ 0 .. $round->{width} - 1 ];
+	$round->{names} = [ map { 'crowd/' . ($round->{is_new} ? $rounds : pick('old', 'old', $rounds)) . $_ } @suffixes ];
 	$round->{jobs} = [ map { ("job/old$_", "job/$rounds$_") } @suffixes ];
 
 	find_worker($_) foreach @servers;
