@@ -153,4 +153,6 @@ is(new_role('raised')->query(loop_of(400, q{PERFORM zk_xact_lock_try_acquire('ra
 
 $_->quit foreach $flood, values %session, @crowd;
 $node->stop;
+is(scalar(() = log_since($node, 0) =~ /role "$_" is slowed to 5 new lock names per second/g), 1, "$_: the log reports the delay once")
+  foreach sort keys %batches;
 done_testing();
