@@ -85,6 +85,9 @@ like((timed_query($node, $read))[0], qr/42501.*credentials_file/s, 'an open root
 my $session = session_field($node, 'session_id');
 set_password('b', 'hunter2');
 $node->reload;
+my $granted_in;
+eventually(sub { ($granted_in) = (timed_query($node, "$read; SELECT session_id FROM zk_session"))[0] =~ /\A\d+\n(\w+)/ });
+isnt($granted_in // $session, $session, 'an open root: the old session grants no lock to the new login');
 ok(eventually(sub { session_field($node, "session_id <> '$session'") eq 't' }), 'an open root: a new session begins');
 like(sql($node, $read), qr/^\d+$/, 'an open root: the lock is granted');
 $holder->quit;
