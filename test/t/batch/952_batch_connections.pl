@@ -1,5 +1,5 @@
 # A batch works behind PgBouncer in transaction mode, finds its socket among many descriptors, and gives
-# that socket keepalives.
+# both ends keepalives.
 #
 # Either coordinator will do.
 
@@ -19,26 +19,32 @@ my (undef, $far) = start_rig("max_files_per_process = 64\nwork_mem = 64kB");
 my $plain = 'CREATE TABLE item (id int PRIMARY KEY)';
 sub count_in { my ($place, $table) = @_; return run($place, "SELECT count(*) FROM $table"); }
 
-# Returns the seconds until the next keepalive of a purge that waits for its source. The kernel shows hundredths.
+# Returns the seconds until the next keepalive at one end of a purge's connection. The kernel shows hundredths.
 sub seconds_to_keepalive
 {
+	my ($end) = @_;
 	tables(live => "$plain; INSERT INTO item VALUES (1)");
 	my $release = hold_at('live', 'DELETE', 1);
 	my $caller = caller_session();
 	$caller->send(q{SELECT zk_lock_acquire('watched');} . call_of('purge', more => q{resource => 'watched'}));
 	my $port = sprintf '%04X', $far->port;
+	my $socket = $end eq 'source' ? qr/:$port \S+ 01/ : qr/:$port 01/;
 	my $timer;
 	poll_until(sub { run('live', 'SELECT count(*) FROM pg_locks WHERE NOT granted') }) // die 'the purge does not wait';
-	poll_until(sub { ($timer) = slurp_file('/proc/net/tcp') =~ /:$port 01 \S+ 02:(\w+)/ }) // die 'no keepalives';
+	poll_until(sub { ($timer) = slurp_file('/proc/net/tcp') =~ /$socket \S+ 02:(\w+)/ }) // die 'no keepalives';
 	$release->();
 	$caller->wait;
 	$caller->quit;
 	return hex($timer) / 100;
 }
 run('here', q{ALTER SERVER live OPTIONS (ADD keepalives_idle '7200')});
-cmp_ok(seconds_to_keepalive(), '<=', 10, 'a batch replaces the default keepalives of Linux');
+cmp_ok(seconds_to_keepalive('batch'), '<=', 10, 'a batch replaces the default keepalives of Linux');
 run('here', q{ALTER SERVER live OPTIONS (SET keepalives_idle '3600')});
-cmp_ok(seconds_to_keepalive(), '>', 3000, 'it keeps configured ones');
+cmp_ok(seconds_to_keepalive('batch'), '>', 3000, 'it keeps configured ones');
+sql($far, "ALTER ROLE batch SET tcp_keepalives_$_") foreach 'idle = 7200', 'interval = 75', 'count = 9';
+cmp_ok(seconds_to_keepalive('source'), '<=', 10, 'the source watches the batch too');
+sql($far, 'ALTER ROLE batch SET tcp_keepalives_idle = 3600');
+cmp_ok(seconds_to_keepalive('source'), '>', 3000, 'unless its role has other keepalives');
 
 # With round robin, successive transactions get different connections.
 my $dir = PostgreSQL::Test::Utils::tempdir_short();
