@@ -112,10 +112,10 @@ zkl_caught_note_if_fencing(void)
 			break;
 
 			/* These errors can keep a token from being presented. */
-		case ERRCODE_UNDEFINED_TABLE:
-			note_error(InvalidOid, "", "zk_fence_remote");
-			break;
 		case ERRCODE_UNDEFINED_FUNCTION:
+		case ERRCODE_UNDEFINED_TABLE:
+			note_error(InvalidOid, "", "zk_fence_");
+			break;
 		case ERRCODE_INSUFFICIENT_PRIVILEGE:
 			for (int i = 0; i < lengthof(fencing_functions); i++)
 				note_error(InvalidOid, "", fencing_functions[i]);

@@ -61,6 +61,7 @@ foreach my $case (
 	[ refused_last => holding('x', 'ledger') . $refused, 'ZK004' ],
 	[ no_function => caught(q{SET LOCAL search_path = '';} . present('x', 'ledger')), '42883' ],
 	[ no_table => caught(present('x', 'pg_catalog')), '42P01' ],
+	[ misspelled => caught(present('x', 'ledger') =~ s/remote/remot/r), '42P01' ],
 	[ no_privilege => caught('SET LOCAL ROLE stranger;' . present('x', 'public')), '42501' ],
 	[ no_check => caught(q{SET LOCAL ROLE stranger; PERFORM zk_fence_check('x', 1);}), '42501' ],
 	[ closed_target => caught('SET LOCAL ROLE outsider;' . holding('x', 'ledger')), '42501' ],
