@@ -8,7 +8,7 @@ use PostgreSQL::Test::Utils qw(slurp_file);
 use Test::More;
 use ZkHosts qw(require_packages open_page take unused_blocks on_host follow check_block create_cluster
   installed_server problems);
-use ZkManual qw(reader_session);
+use ZkManual qw(named_blocks reader_session);
 use ZkTest;
 
 require_packages();    # pg_cron and openssl
@@ -113,6 +113,14 @@ ok($node{pg2}->poll_query_until('postgres', q{SELECT bool_or(status = 'succeeded
 is(balances(), '20|3000', 'and it does its work');
 is(problems('pg2'), '', 'zk_check() accepts the job');
 is(sql($ledger, q{SELECT detail FROM zk_check() WHERE status <> 'ok'}), '', 'and the guard');
+
+# The query of doc/scheduled-jobs.md shows a disabled entry, and its remedy works.
+my %linked = named_blocks('doc/scheduled-jobs.md');
+my ($enable) = slurp_file('doc/scheduled-jobs.md') =~ /`(SELECT cron\.alter_job.* = )/;
+sql($node{pg2}, $enable =~ s/true/false/r . q{'billing'});
+like(sql($node{pg2}, $linked{calls}), qr/^billing\|disabled/, 'a disabled entry does not show its last success');
+sql($node{pg2}, $enable . q{'billing'});
+answer_becomes($node{pg2}, $linked{calls}, qr/^billing\|succeeded/, 'an enabled one does');
 
 # The purge of pg_cron's log, adapted as doc/scheduled-jobs.md says
 my ($purge) = slurp_file('doc/examples/job_server.sql') =~ /.*^(BEGIN;.*)/ms;
