@@ -219,6 +219,12 @@ foreach my $kind ('', @stored ? 'stored-' : ())
 	is($audit{"${kind}once"}{repeated}, 0, "${kind}once: no tick ran twice");
 	cmp_ok($audit{"${kind}once"}{missing}, '<', $ticks / 2, "${kind}once: most ticks ran");
 }
+# A coordinator that loses data repeats ticks too, so show what the servers have noticed of that.
+if (grep { /once/ && $audit{$_}{repeated} } keys %audit)
+{
+	diag $observer->query(q{SELECT job, tick, array_agg(server) FROM entry WHERE job ~ 'once' GROUP BY 1, 2 HAVING count(*) > 1});
+	diag $_->name, ":\n", log_since($_, 0) =~ /^.*(?:diverged|lost acknowledged writes).*\n/mg foreach @servers;
+}
 cmp_ok($audit{unprotected}{repeated}, '>', 0, 'without the lock and the fence, the check finds repeated ticks');
 is($observer->query("SELECT count(*) FROM entry WHERE mod(extract(epoch FROM tick)::numeric - $first, 2) <> 0"), 0, 'every row has a tick of the schedule');
 cmp_ok(scalar(grep { /^fault/ } keys %count), '>', 0, 'faults have struck');
