@@ -44,7 +44,7 @@ sub check_mix
 	unlike($former->query("$work; COMMIT; $work"), qr/ERROR/, "$name: the former holder writes");
 
 	kill 'STOP', $former->backend;
-	lose($zk, $name);
+	lose($zk, $name, $server{ $versions[0] });
 	$next->send("$work; COMMIT");
 	poll_until(sub { $next->answered || sql($target{$kind}, 'SELECT count(*) FROM pg_locks WHERE NOT granted') });
 	my $has_waited = !$next->answered;
