@@ -92,6 +92,25 @@ ok(eventually(sub { session_field($node, "session_id <> '$session'") eq 't' }), 
 like(sql($node, $read), qr/^\d+$/, 'an open root: the lock is granted');
 $holder->quit;
 
-keeps_secrets($node, qw(hunter2 hutner2));
+# A new worker inherits a lease that its login cannot renew. Everybody may use these locks.
+restart_with($node, login('b', 'hunter2') . $open . 'zklock.session_timeout = 20s');
+connects($node, 'an inherited lease');
+$zk->create("/open/$_", '') foreach qw(free released);
+my $client = ZkTest::Session->new($node);
+$client->query(q{SELECT zk_lock_acquire('released')});
+set_password('b', 'hunter3');
+kill 'TERM', worker_of($node);
+says($node, qr/member node/, 'an inherited lease');
+like((timed_query($node, q{SELECT zk_lock_acquire('free', timeout => '1 s')}))[0],
+	qr/ZK003.*$names_file/s, 'an inherited lease: no lock is granted');
+$client->query(q{SELECT zk_lock_release('released')});
+like(sql($first, q{SELECT zk_lock_acquire('released', timeout => '10 s')}), qr/^\d+$/, 'an inherited lease: a former lock becomes free');
+$client->send(q{SELECT zk_lock_acquire('free')});
+set_password('b', 'hunter2');
+$node->reload;
+like($client->wait, qr/^\d+$/m, 'an inherited lease: the request is granted once the heartbeats pass');
+$client->quit;
+
+keeps_secrets($node, qw(hunter2 hutner2 hunter3));
 $_->stop foreach $node, $first;
 done_testing();
