@@ -74,19 +74,27 @@ foreach my $lock (qw(deleted1 deleted2))
 # A try for a taken lock ends while its read is under way. The next request has the same slot in the worker.
 sub try_after_canceled_try
 {
+	my ($milliseconds) = @_;
 	my $becomes = sub { my ($count) = @_; poll_until(sub { $near->query('SELECT locks_used FROM zk_session') == $count }, 1) };
 	$zk->proxy(1, 'freeze');
-	$holder->query(q{SET statement_timeout = 50; SELECT zk_lock_try_acquire('taken'); RESET statement_timeout});
+	$holder->query("SET statement_timeout = $milliseconds; SELECT zk_lock_try_acquire('taken'); RESET statement_timeout");
 	$becomes->(0);
 	$holder->send(q{SELECT zk_lock_try_acquire('free')});
 	$becomes->(1);
 	$zk->proxy(1, 'pass');
 	return $holder->wait;
 }
-my $answer;
 $far->query(q{SELECT zk_lock_acquire('taken')});
-poll_until(sub { ($answer = try_after_canceled_try()) !~ /ZK003/ });
-like($answer, qr/\A\d+\z/, 'a request ignores the reply to an earlier one');
+
+# On a busy machine, the try can end before the worker has sent its read.
+foreach my $milliseconds (50, 150, 300)
+{
+	my $answer;
+	poll_until(sub { ($answer = try_after_canceled_try($milliseconds)) !~ /ZK003/ });
+	like($answer, qr/\A\d+\z/, "a request ignores the reply to an earlier one of $milliseconds ms");
+	$holder->query('SELECT zk_lock_release_all()');
+	poll_until(sub { $near->query('SELECT locks_used FROM zk_session') == 0 }) // die 'the slot stays in use';
+}
 release_all();
 
 # etcd can lose events. A waiter then gets the lock from a holder of its server, although its own key is gone.
