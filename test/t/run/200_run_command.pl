@@ -179,6 +179,14 @@ sql($node, q{SELECT zk_lock_break('early')});
 ends($early, 70, qr/was lost before the command started/, 'a loss in the grace period');
 is($early->stdout, '', 'the command has not run');
 
+# Behind a pooler, a backend can have another run's grant. Replaced functions imitate that; 602 has a real pooler.
+sql($node, q{ALTER FUNCTION "Lock s".zk_fencing_token RENAME TO token;
+	CREATE FUNCTION "Lock s".zk_fencing_token(text) RETURNS bigint RETURN "Lock s".token($1) + 1}, 'other');
+ends(run(qw(-d other -g 4s shared -- true)), 70, qr/before the command started: .* not have this run's grant/, 'another token');
+sql($node, q{ALTER FUNCTION "Lock s".zk_lock_is_held RENAME TO is_held;
+	CREATE FUNCTION "Lock s".zk_lock_is_held(text) RETURNS boolean RETURN true}, 'other');
+ends(run(qw(-d other), @$_, qw(shared -- true)), 69, qr/already holds lock/, "a backend that has the lock (@$_)") foreach ['-n'], ['--job'];
+
 SKIP:
 {
 	my @container = qw(unshare --user --map-current-user --pid --fork --kill-child);

@@ -17,8 +17,8 @@ use ZkTest;
 my $zk = coordinator(tick => 500, proxy => 1)->start;
 my $cut_off = zk_server('cut_off', $zk, conf => 'zklock.session_timeout = 6s');
 my $node = zk_server('a', $zk, hosts => $zk->direct_hosts(1), conf => "listen_addresses = '127.0.0.1'");
-my $port = PostgreSQL::Test::Cluster::get_free_port();
-my $network = ZkProxy->new("$zk->{dir}/postgres", "pg=127.0.0.1:$port=127.0.0.1:" . $node->port . '=raw');
+my %port = map { $_ => PostgreSQL::Test::Cluster::get_free_port() } qw(pg slow stale);
+my $network = ZkProxy->new("$zk->{dir}/postgres", map { "$_=127.0.0.1:$port{$_}=127.0.0.1:" . $node->port . '=raw' } keys %port);
 
 my $directory = PostgreSQL::Test::Utils::tempdir;
 write_file("$directory/work.pl", <<'END');
@@ -50,12 +50,17 @@ my %scenes = (
 	terminated_backend => { fault => \&terminate_backend, message => qr/is lost: / },
 	broken_lock => { fault => sub { sql($node, "SELECT zk_lock_break('$_[0]')") }, message => qr/is lost: / },
 	partition_from_postgres => {
-		options => [ '-d', "host=127.0.0.1 port=$port" ],
+		options => [ '-d', "host=127.0.0.1 port=$port{pg}" ],
 		fault => sub { $network->command('pg', 'freeze') } },
 	# The server releases the lock at once, and the wrapper is not told.
 	partition_and_terminated_backend => {
-		options => [ '-d', "host=127.0.0.1 port=$port" ],
+		options => [ '-d', "host=127.0.0.1 port=$port{pg}" ],
 		fault => sub { $network->command('pg', 'freeze'); terminate_backend($_[0]) } },
+	# A reply confirms only the time of its request. So the confirmation gets older than half a grace period
+	# before the next reply arrives, although each takes less.
+	late_replies => {
+		options => [ '-d', "host=127.0.0.1 port=$port{slow}" ],
+		fault => sub { $network->command('slow', 'delay_answers', 1400) } },
 	partition_from_coordinator => { server => $cut_off, fault => sub { $zk->proxy(1, 'freeze') }, message => qr/is lost: / },
 	killed_wrapper => { fault => sub { kill 'KILL', $_[1]->pid }, status => 'signal 9', message => qr/acquired/ },
 	killed_wrapper_group => { fault => sub { kill '-KILL', $_[1]->pid }, status => 'signal 9', message => qr/acquired/ },
@@ -65,6 +70,11 @@ my %scenes = (
 		fault => sub { kill 'KILL', $_[1]->await(stdout => qr/watchdog (\d+)/) },
 		message => qr/the watchdog has died/,
 		no_sigterm => 1 });
+
+# The last check of this run's grace period is too old when its reply arrives.
+my $stale = work($node, 'stale', 0, '--grace=10s', '-d', "host=127.0.0.1 port=$port{stale}");
+$stale->await(stderr => qr/acquired/);
+$network->command('stale', 'delay_answers', 5100);
 
 my %first = map { $_ => work($scenes{$_}{server} // $node, $_, 200, @{ $scenes{$_}{options} // [] }) } keys %scenes;
 # The control breaks the rule of one grace period, so the check must find an overlap.
@@ -82,6 +92,7 @@ $control->await(stdout => qr/^alone/);
 $impatient->await(stderr => qr/waiting for lock/);
 terminate_backend('control');
 
+ok(defined poll_until(sub { $first{late_replies}->stdout =~ /SIGTERM/ }), 'late replies end a command');
 foreach my $name (sort keys %scenes)
 {
 	my ($first, $second, $scene) = ($first{$name}, $second{$name}, $scenes{$name});
@@ -95,6 +106,8 @@ foreach my $name (sort keys %scenes)
 	like($first->stderr, $scene->{message} // qr/could not be confirmed; the command was terminated/, "$name: its message");
 }
 
+is($stale->status . $stale->stdout, 70, 'a late reply starts no command');
+like($stale->stderr, qr/the command was not started/, 'a late reply: the message');
 is($impatient->status . ' ' . $control->status, '0 70', 'control: statuses');
 like($impatient->stdout, qr/^overlap/, 'control: different grace periods overlap');
 is($undisturbed->status, 0, 'a command can run for several grace periods');

@@ -11,7 +11,7 @@ use POSIX qw(strftime);
 use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes qw(sleep time);
-use ZkFaults qw(pick);
+use ZkFaults qw(generator_for pick);
 use ZkProcess qw(read_file write_file);
 use ZkRun;
 use ZkTest;
@@ -68,18 +68,22 @@ my %faults = (
 	crash => sub { my ($host, $job, $pid) = @_; kill 'KILL', $pid },
 	server => sub { my ($host) = @_; $server{$host}->stop('immediate'); $server{$host}->start });
 my %struck;
+my $number = 1;
 my $next_fault = time;
 while (time < $first + $seconds)
 {
 	call_jobs();
 	next if time < $next_fault;
-	my ($host, $job) = (pick(sort keys %server), pick(sort keys %mode));
+	my $draw = generator_for($seed, $number);
+	my $job = (sort keys %mode)[ $draw->(scalar keys %mode) ];
+	my $host = pick(sort keys %server);
 	my (undef, $pid) = $server{$host}->psql('postgres', "SELECT pid FROM zk_locks WHERE name = '$job' AND state = 'held'");
 	next unless $pid;
 	my ($fault) = sort { ($struck{$a} // 0) <=> ($struck{$b} // 0) || $a cmp $b } keys %faults;
 	$faults{$fault}->($host, $job, $pid);
 	$struck{$fault}++;
-	$next_fault = time + 2 + rand 4;
+	note 'fault ', $number++, ": $fault of $job";
+	$next_fault = time + 2 + $draw->(4);
 }
 
 my $last = int($seconds / PERIOD);
