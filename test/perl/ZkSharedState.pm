@@ -105,6 +105,17 @@ my %actions = (
 	pipeline => sub { $_[0]->parse('', $_[1]); $_[0]->bind('', ''); $_[0]->execute('', 0); return outcome($_[0]->flush) },
 	bind => sub { $_[0]->parse('', $_[1]); $_[0]->bind('open', ''); return outcome($_[0]->sync) },
 
+	# a statement that is only planned, in a transaction that stays open
+	plan => sub { $_[0]->parse('', $_[1]); $_[0]->bind('', ''); $_[0]->put('H', ''); return outcome($_[0]->answer('2')) },
+
+	# a statement that is repeated while the coordinator answers too slowly for it
+	patiently => sub {
+		my ($holder, $statement) = @_;
+		my $outcome;
+		poll_until(sub { ($outcome = outcome($holder->query($statement))) ne 'ERROR ZK003' });
+		return $outcome;
+	},
+
 	# executes what was bound
 	execute => sub { $_[0]->execute('open', 0); return outcome($_[0]->sync) },
 

@@ -26,6 +26,9 @@ CREATE PROCEDURE implicit(what text) LANGUAGE plpgsql AS $$ BEGIN COMMIT; INSERT
 CREATE PROCEDURE explicit(what text) LANGUAGE plpgsql AS $$ BEGIN INSERT INTO work VALUES (what); COMMIT; END $$;
 CREATE PROCEDURE goes_on(what text) LANGUAGE plpgsql AS $$ BEGIN CALL explicit(what); INSERT INTO work VALUES (what); END $$;
 CREATE PROCEDURE writes_on(what text) LANGUAGE plpgsql AS $$ DECLARE o oid; BEGIN CALL explicit(what); o := lo_create(0); END $$;
+CREATE PROCEDURE notifies(what text) LANGUAGE plpgsql AS $$ BEGIN CALL explicit(what); what := pg_notify('c', ''); END $$;
+CREATE EXTENSION dblink;
+CREATE PROCEDURE links(what text) LANGUAGE plpgsql AS $$ BEGIN CALL explicit(what); what := dblink_get_connections(); END $$;
 CREATE PROCEDURE spins(what text) LANGUAGE plpgsql AS $$ BEGIN CALL explicit(what); LOOP END LOOP; END $$
 END
 
@@ -43,6 +46,8 @@ my %scenes = (
 	'a procedure in DO' => { commit => 'DO $$ BEGIN CALL explicit(NAME); END $$' },
 	'a further statement' => { commit => 'CALL goes_on(NAME)', fails => 1 },
 	'a further write' => { commit => 'CALL writes_on(NAME)', fails => 1 },
+	'a further notification' => { commit => 'CALL notifies(NAME)', fails => 1 },
+	'a further call of dblink' => { commit => 'CALL links(NAME)', fails => 1 },
 	'a further loop' => { commit => 'CALL spins(NAME)', fails => 1 },
 	'a release behind it' => { %block, behind => sub { $_[0]->put('Q', "SELECT zk_lock_release_all()\0") } });
 
