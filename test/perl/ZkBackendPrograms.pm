@@ -19,7 +19,7 @@ use List::Util qw(any sum);
 use Storable qw(dclone);
 
 use ZkBackendModel;
-use ZkBackendSql qw(LOCKS SEMAPHORE OLD_TOKENS parts_of);
+use ZkBackendSql qw(LOCKS SEMAPHORE OLD_TOKENS is_other parts_of);
 
 our @EXPORT_OK = qw(program);
 
@@ -38,6 +38,9 @@ my %themes = (
 
 # The program that is being generated: its steps, the model after them, its names and its weights.
 my (@steps, $model, @names, %weights, $last_number, $last_token);
+
+# The steps of add_caught() do not count toward a program's length.
+my $extra_steps;
 
 sub one_of { my @choices = @_; return $choices[ rand @choices ]; }
 sub chance { my ($probability) = @_; return rand() < $probability; }
@@ -127,17 +130,61 @@ sub step
 	return \%step;
 }
 
+sub plain_write { return { kind => 'write', name => $names[0], table => 'plain' }; }
+
+# Append a step that applies, and run the model.
+sub append
+{
+	my ($step) = @_;
+	$_->{number} = ++$last_number foreach parts_of($step);
+	$model->run($step);
+	push @steps, $step;
+	return;
+}
+
+sub would_fail
+{
+	my ($step) = @_;
+	$_->{number} = 0 foreach parts_of($step);
+	return any { /^ERROR/ } $model->copy->run($step);
+}
+
+# Run a step that fails inside a savepoint, and write after its rollback. The end of a transaction resets
+# more of the backend's state, and so hides what the error has left behind.
+sub add_caught
+{
+	my ($step) = @_;
+	my @caught = (
+		{ kind => 'savepoint', savepoint => 'caught' }, dclone($step),
+		{ kind => 'rollback_to', savepoint => 'caught' }, plain_write());
+	@caught =
+	  $model->status eq 'I'
+	  ? ({ kind => 'begin' }, @caught, { kind => 'commit' })
+	  : (@caught, { kind => 'rollback_to', savepoint => 'caught' }, { kind => 'release_savepoint', savepoint => 'caught' });
+	foreach my $part (@caught)
+	{
+		next unless $model->applies($part);
+		append($part);
+		$extra_steps++;
+	}
+	return;
+}
+
 # Add a step if it applies, and return whether it was added. With $picky, reject most steps that fail.
 sub add
 {
 	my ($step, $picky) = @_;
 	return 0 unless $model->applies($step);
-	$_->{number} = ++$last_number foreach parts_of($step);
-	my $next = $picky ? $model->copy : $model;
-	my $fails = any { /^ERROR/ } $next->run($step);
+	my $fails = would_fail($step);
 	return 0 if $picky && $fails && chance(0.75);
-	$model = $next;
-	push @steps, $step;
+
+	# Only the first of the two runs meets a loss that is not reported yet, so their order varies.
+	# In a transaction block, no savepoint can follow the error.
+	my $is_caught = $fails && !is_other($step) && $model->status ne 'E';
+	my $is_caught_first = $is_caught && ($model->status eq 'T' || chance(0.5));
+	add_caught($step) if $is_caught_first;
+	append($step) if $model->applies($step);
+	add_caught($step) if $is_caught && !$is_caught_first;
 
 	# A later token would hide a wrong mark.
 	add({ kind => 'mark', name => $step->{name} }) if !$fails && ($step->{table} // '') eq 'guarded';
@@ -146,8 +193,6 @@ sub add
 
 # ---------------------------------------------------------------------
 # Patterns
-
-sub plain_write { return { kind => 'write', name => $names[0], table => 'plain' }; }
 
 # Return a backend-level request for these names, in a mode that the backend has.
 sub request
@@ -263,9 +308,10 @@ my %patterns = (
 sub extend_to
 {
 	my ($length) = @_;
+	$extra_steps = 0;
 	foreach (1 .. 200)
 	{
-		return if @steps >= $length;
+		return if @steps >= $length + $extra_steps;
 		my $choice = weighted(sort keys %weights);
 		$choice = one_of(qw(rollback rollback_to rollback_to commit)) if $model->status eq 'E' && chance(0.7);
 		$patterns{$choice} ? $patterns{$choice}->() : add(step($choice), 1);
