@@ -2,12 +2,14 @@
 #
 #	my ($zk, $conf) = start_chaos_coordinator($one_sided);
 #	... start the servers with $conf ...
-#	begin_faults(servers => \@servers, clients => \@clients, count => \%count);
+#	begin_faults(seed => $seed, servers => \@servers, clients => \@clients, count => \%count);
 #	while (...) { ... drive the clients ...; advance_faults(); }
 #	end_faults();
 #
 # A client is a hash with its server, its session if it is connected, and the sql that is running.
 # %count gets an entry "fault: NAME" for each kind of fault that has struck.
+#
+# The seed fixes the sequence of faults, which the test's log lists. A fault can still find nothing to strike.
 #
 # Copyright (c) 2026, zklock developers
 
@@ -16,15 +18,17 @@ package ZkFaults;
 use strict;
 use warnings;
 
+use Digest::SHA qw(sha1);
 use Exporter 'import';
-use List::Util qw(shuffle);
 use POSIX qw(:sys_wait_h);
+use Test::More ();
 use Time::HiRes qw(time sleep);
 
 use ZkProcess qw(write_file);
 use ZkTest;
 
-our @EXPORT = qw(start_chaos_coordinator begin_faults advance_faults end_faults in_quiet_period fault_names make_room chance pick);
+our @EXPORT = qw(start_chaos_coordinator begin_faults advance_faults end_faults in_quiet_period fault_names make_room chance pick
+  generator_for);
 
 use constant QUOTA => 24_000_000;    # of etcd's database, in bytes
 
@@ -34,8 +38,23 @@ my ($zk, @servers, @clients, $count, $vigil);
 # doc/etcd.md. No node is killed while this file exists. It is a file because a child ends the alarm.
 my $disarming;
 
+# These two are for the clients, and use Perl's generator.
 sub chance { my ($percent) = @_; return rand(100) < $percent; }
 sub pick { my @choices = @_; return $choices[ int rand @choices ]; }
+
+# Returns a generator that works like rand, and whose numbers depend only on these values.
+sub generator_for
+{
+	my @key = @_;
+	my $position = 0;
+	return sub { return $_[0] * unpack('N', sha1(join ' ', @key, $position++)) / 2**32 };
+}
+
+# Each fault gets a new generator, because the count of numbers that it draws depends on the servers' state.
+my ($seed, $number, $generator);
+
+sub draw { my ($limit) = @_; return $generator->($limit); }
+sub choose { my @choices = @_; return $choices[ int draw(scalar @choices) ]; }
 
 # Returns three started nodes behind proxies, and the configuration for their servers. With
 # $one_sided, an isolated ZooKeeper node answers its clients for longer than a lease.
@@ -101,7 +120,7 @@ sub some_backend
 {
 	my ($server) = @_;
 	my @connected = grep { $_->{session} && $_->{server} == $server } @clients;
-	return @connected ? pick(@connected)->{session}->backend : undef;
+	return @connected ? choose(@connected)->{session}->backend : undef;
 }
 
 my @cures;    # [ when, how ]
@@ -143,32 +162,32 @@ sub running { return grep { $zk->pid($_) && !$still{$_} } $zk->all; }
 
 my %faults = (
 	'node killed' => sub {
-		my $n = pick(running()) // return;
+		my $n = choose(running()) // return;
 		return if grep { !$zk->pid($_) } $zk->all;
 		return if $disarming && -e $disarming;
 		$zk->kill_node($n);
 		return sub { $zk->start_node($n, wait => 0) };
 	},
 	'node frozen' => sub {
-		my $n = pick(running()) // return;
+		my $n = choose(running()) // return;
 		$zk->freeze_node($n);
 		# it may have been killed meanwhile
 		return sub { $zk->thaw_node($n) if $zk->pid($n) };
 	},
 	'node isolated' => sub {
-		my $n = pick($zk->all);
+		my $n = choose($zk->all);
 		$zk->isolate($n);
 		return sub { $zk->rejoin($n) };
 	},
 	'client link frozen' => sub {
-		my $n = chance(60) ? undef : pick($zk->all);
+		my $n = draw(100) < 60 ? undef : choose($zk->all);
 		$zk->proxy($n, 'freeze');
 		return sub { $zk->proxy($n, 'pass') };
 	},
 	# all of them, for longer than a lease: what everything here is about
 	'long silence' => sub {
 		$zk->proxy(undef, 'freeze');
-		return (sub { $zk->proxy(undef, 'pass') }, 3 + rand 6);
+		return (sub { $zk->proxy(undef, 'pass') }, 3 + draw(6));
 	},
 	# The follower that answers and knows nothing, and no other in reach. What it cannot
 	# answer, a write, would give it away; so there is a vigil: the first server's clients
@@ -183,40 +202,40 @@ my %faults = (
 		push @cures, [ time + 7, sub { $zk->isolate($n) } ];
 		return (sub { $zk->rejoin($n); $zk->proxy($_, 'accept') foreach @others }, 16, 17);
 	},
-	'client link cut' => sub { $zk->proxy(pick($zk->all), 'cut'); return NOTHING_TO_UNDO },
+	'client link cut' => sub { $zk->proxy(choose($zk->all), 'cut'); return NOTHING_TO_UNDO },
 	'client link refused' => sub {
-		my $n = chance(60) ? undef : pick($zk->all);
+		my $n = draw(100) < 60 ? undef : choose($zk->all);
 		shut_out($zk, $n);
 		return sub { $zk->proxy($n, 'accept') };
 	},
 	'reply lost' => sub { $zk->proxy($_, 'lose_reply') foreach $zk->all; return sub { $zk->proxy(undef, 'pass') } },
 	'request lost' => sub { $zk->proxy($_, 'lose_request') foreach $zk->all; return sub { $zk->proxy(undef, 'pass') } },
 	'answers dropped' => sub {
-		my $n = pick($zk->all);
+		my $n = choose($zk->all);
 		$zk->proxy($n, 'drop_replies');
 		return sub { $zk->proxy($n, 'pass') };
 	},
 	'worker stopped' => sub {
-		my $pid = worker_pid(pick(@servers)) or return;
+		my $pid = worker_pid(choose(@servers)) or return;
 		signal('STOP', $pid);
 		return sub { signal('CONT', $pid) };
 	},
-	'worker terminated' => sub { return hit('TERM', worker_pid(pick(@servers))) },
-	'backend cancelled' => sub { return hit('INT', some_backend(pick(@servers))) },
-	'backend terminated' => sub { return hit('TERM', some_backend(pick(@servers))) },
+	'worker terminated' => sub { return hit('TERM', worker_pid(choose(@servers))) },
+	'backend cancelled' => sub { return hit('INT', some_backend(choose(@servers))) },
+	'backend terminated' => sub { return hit('TERM', some_backend(choose(@servers))) },
 	'backend stopped' => sub {
-		my $pid = some_backend(pick(@servers)) or return;
+		my $pid = some_backend(choose(@servers)) or return;
 		signal('STOP', $pid);
 		return sub { signal('CONT', $pid) };
 	},
 	'client killed' => sub {
-		my $client = pick(grep { $_->{session} } @clients) or return;
+		my $client = choose(grep { $_->{session} } @clients) or return;
 		$client->{session}->kill_client;
 		$client->{session} = $client->{sql} = undef;
 		$client->{todo} = [];
 		return NOTHING_TO_UNDO;
 	},
-	'server crashed' => sub { return hit('KILL', chance(50) ? some_backend($servers[0]) : worker_pid($servers[0])) },
+	'server crashed' => sub { return hit('KILL', draw(100) < 50 ? some_backend($servers[0]) : worker_pid($servers[0])) },
 );
 
 # A leader whose disk stands still for longer than a lease wakes up with leases in hand that are over by
@@ -224,10 +243,10 @@ my %faults = (
 $faults{'disk of a node frozen'} = sub {
 	return if %still;
 	my $leader = $zk->leader // 0;
-	my $n = pick(grep { $zk->pid($_) } chance(70) ? $leader : $zk->up) // return;
+	my $n = choose(grep { $zk->pid($_) } draw(100) < 70 ? $leader : $zk->up) // return;
 	eval { $zk->freeze_disk($n); 1 } or return;
 	$still{$n} = 1;
-	return (sub { $zk->thaw_disk($n); delete $still{$n} }, pick(2, 7, 7) + rand 3);
+	return (sub { $zk->thaw_disk($n); delete $still{$n} }, choose(2, 7, 7) + draw(3));
 } if on_etcd() && !EtcdCluster::cannot_freeze_disk();
 
 # With TLS and Kerberos; see ZkSecureEnsemble.
@@ -244,7 +263,7 @@ sub exhaust_quota
 	my $full = poll_until(
 		sub {
 			# any member may be frozen or cut off
-			my $n = pick($zk->all);
+			my $n = choose($zk->all);
 			my $used = ($zk->status($n) // return 0)->{dbSize};
 			my $value = EtcdCli::b64('x' x ($used < QUOTA * 0.9 ? 1_000_000 : 50_000));
 			return ($zk->v3('kv/put', { key => EtcdCli::b64('/ballast'), value => $value }, node => $n, timeout => 1)->{error} // '') =~ /space exceeded/;
@@ -285,15 +304,15 @@ sub make_room
 	%faults,
 	'database full' => sub {
 		return if grep { $_ eq $_[0] } values %aside;
-		my $seconds = rand(pick(1, 6));
+		my $seconds = draw(choose(1, 6));
 		return aside($_[0], sub { exhaust_quota($seconds) });
 	},
 	'authentication disabled' => sub { return aside($_[0], sub { $zk->v3_ok('auth/disable', {}) }) },
 	'authentication enabled' => sub { return aside($_[0], sub { $zk->v3_ok('auth/enable', {}) }) },
 	# Setting the same password again invalidates the user's tokens.
 	'tokens revoked' => sub { return aside($_[0], sub { $zk->v3_ok('auth/user/changepw', { name => 'chaos', password => 'secret' }) }) },
-	'leader moved' => sub { return aside($_[0], sub { $zk->move_leader(pick($zk->followers)) }) },
-	'database defragmented' => sub { return aside($_[0], sub { $zk->defrag(pick($zk->up)) }) },
+	'leader moved' => sub { return aside($_[0], sub { $zk->move_leader(choose($zk->followers)) }) },
+	'database defragmented' => sub { return aside($_[0], sub { $zk->defrag(choose($zk->up)) }) },
 	'history compacted' => sub { return aside($_[0], sub { $zk->compact }) },
 ) if on_etcd();
 
@@ -316,6 +335,7 @@ sub begin_faults
 	@servers = @{ $opt{servers} };
 	@clients = @{ $opt{clients} };
 	$count = $opt{count};
+	$seed = $opt{seed} // die 'the faults need a seed';
 	$vigil = $opt{vigil} // sub { };
 	$next_fault = time + 2;
 	return;
@@ -332,13 +352,17 @@ sub advance_faults
 	reap(WNOHANG);
 	if (time >= $next_fault)
 	{
-		@cards = shuffle(@menu) unless @cards;
-		my $fault = shift @cards;
+		$generator = generator_for($seed, ++$number);
+		@cards = @menu unless @cards;
+		my $fault = splice @cards, int draw(scalar @cards), 1;
+		my $usual_seconds = draw(choose(0.5, 3, 9));
+		my $usual_calm = draw(100) < 10 ? 6 : draw(1.5);
+		Test::More::note("fault $number: $fault");
 		my ($cure, $seconds, $calm) = $faults{$fault}->($fault);
 		$count->{"fault: $fault"}++ if $cure;
-		push @cures, [ time + ($seconds // rand(pick(0.5, 3, 9))), $cure ] if $cure;
+		push @cures, [ time + ($seconds // $usual_seconds), $cure ] if $cure;
 		# calm between the storms, or nothing would ever be granted
-		$next_fault = time + ($calm // (chance(10) ? 6 : rand(1.5)));
+		$next_fault = time + ($calm // $usual_calm);
 	}
 	return;
 }

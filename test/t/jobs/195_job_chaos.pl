@@ -173,7 +173,7 @@ sub drive
 }
 
 push @clients, map { operator_of($_) } @stored;
-begin_faults(servers => \@servers, clients => \@clients, count => \%count);
+begin_faults(seed => $seed, servers => \@servers, clients => \@clients, count => \%count);
 while (time < $first + $seconds)
 {
 	drive($_, 1) foreach @clients;

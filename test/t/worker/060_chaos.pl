@@ -289,7 +289,7 @@ foreach my $server (@servers)
 }
 
 my $end = time + 60 * $minutes;
-begin_faults(servers => \@servers, clients => \@clients, count => \%count, vigil => \&hold_vigil);
+begin_faults(seed => $seed, servers => \@servers, clients => \@clients, count => \%count, vigil => \&hold_vigil);
 
 while (time < $end)
 {
