@@ -36,6 +36,9 @@
 # the fault is caused again if the lease ran short on a server that should survive; see the rule for time in
 # test/README. "check" can add assertions to each attempt.
 #
+# Every fault is also repeated if a lease ran short before it, or if a holder has ended late while the
+# machine was paused.
+#
 # MATRIX_ONLY: a pattern; only faults whose name matches happen.
 #
 # Copyright (c) 2026, zklock developers
@@ -54,6 +57,7 @@ use Time::HiRes qw(time);
 
 use ZkExtendedSession;
 use ZkTest;
+use ZkTimes qw(log_times logged_at answered_at watch_until was_paused);
 
 our @EXPORT = qw(prepare_matrix run_fault print_matrix);
 
@@ -151,6 +155,7 @@ sub prepare_matrix
 {
 	my ($server) = @_;
 	my $library = shared_library('gate');
+	log_times($server);
 	sql($server, <<"END");
 CREATE FUNCTION gate_wait(int, int) RETURNS boolean LANGUAGE c PARALLEL SAFE AS '$library';
 CREATE TABLE work (fault text, state text, at timestamptz DEFAULT clock_timestamp());
@@ -217,6 +222,13 @@ sub all_of
 	return !grep { !defined $_->{$what} } values %{ $s->{run} };
 }
 
+# Has a lease run short since the states began? Holders then end without the fault.
+sub is_disturbed
+{
+	my ($s) = @_;
+	return any { lease_ran_short($s->{$_}, $s->{began}{$_}) } keys %{ $s->{began} };
+}
+
 # All states on one server, with their waiters.
 sub begin_states
 {
@@ -226,12 +238,14 @@ sub begin_states
 
 	wait_for_full_lease($server);
 	wait_for_lease($s->{other});
+	$s->{began}{$_} = -s $s->{$_}->logfile foreach qw(server other);
 	$s->{gate} = ZkTest::Session->new($server);
 	$s->{gate}->query('BEGIN; UPDATE contended SET n = n + 1; SELECT gate_notify()');
 	my $barrier = "matrix/$what/barrier";
 	my $patience = "SET zklock.acquire_timeout = '${PostgreSQL::Test::Utils::timeout_default}s'";
 	$s->{barrier} = ZkTest::Session->new($s->{other});
-	like($s->{barrier}->query("SELECT zk_locks_acquire(ARRAY['$barrier/call', '$barrier/several'])"), qr/^\{\d+,\d+\}$/, "$what: the barrier");
+	my $tokens = $s->{barrier}->query("SELECT zk_locks_acquire(ARRAY['$barrier/call', '$barrier/several'])");
+	croak "$what, the barrier: $tokens" unless $tokens =~ /^\{\d+,\d+\}$/;
 	$s->{far_gate} = ZkTest::Session->new($server, database => 'maintenance');
 	$s->{far_gate}->query('BEGIN; INSERT INTO first VALUES (0); LOCK TABLE second IN SHARE UPDATE EXCLUSIVE MODE');
 	sql($server, q{BEGIN; INSERT INTO work VALUES ('prepared', 'COMMIT PREPARED'); PREPARE TRANSACTION 'matrix'});
@@ -260,7 +274,7 @@ sub begin_states
 		}
 		$s->{run}{$state} = { lock => $lock, holder => $holder };
 	}
-	poll_until(sub { contenders($zk, $s->{run}{procedure}{lock}) == 1 }) // croak "$what: no node of the procedure";
+	poll_until(sub { contenders($zk, $s->{run}{procedure}{lock}) == 1 || is_disturbed($s) }) // croak "$what: no node of the procedure";
 	foreach my $state (@names)
 	{
 		my $waiter = $s->{run}{$state}{waiter} = ZkExtendedSession->new($s->{other}, name => $state);
@@ -270,7 +284,7 @@ sub begin_states
 	}
 	foreach my $r (values %{ $s->{run} })
 	{
-		poll_until(sub { contenders($zk, $r->{lock}) == 2 }) // croak "$r->{lock}: no node of the waiter";
+		poll_until(sub { contenders($zk, $r->{lock}) == 2 || is_disturbed($s) }) // croak "$r->{lock}: no node of the waiter";
 	}
 
 	# Whoever is to be busy is, the parallel query with somebody's help.
@@ -286,7 +300,7 @@ SELECT string_agg(name, ',' ORDER BY name COLLATE "C") FROM (
 		AND wait_event IN ('Extension', 'ZklockAcquire', 'transactionid', 'virtualxid', 'relation', 'object')
 	UNION SELECT 'a parallel worker' FROM pg_stat_activity WHERE backend_type = 'parallel worker') AS busy
 END
-			return $found eq join ',', sort 'a parallel worker', @busy;
+			return is_disturbed($s) || $found eq join ',', sort 'a parallel worker', @busy;
 		}) // croak "$what: busy are only $found";
 	return;
 }
@@ -416,9 +430,10 @@ sub cause_and_judge
 	begin_states($f->{zk}, $f->{fault}, $_) foreach @servers;
 	# Starting so many connections delays the heartbeats, which shortens the lease.
 	wait_for_full_lease($_->{server}) foreach grep { $_->{expect} eq 'survive' } @servers;
+	croak 'a lease ran short before the fault' if any { is_disturbed($_) } @servers;
 	my $at = $f->{caused} = time;
 	$f->{cause}->(@servers);
-	poll_until(
+	watch_until(
 		sub {
 			my $open = grep { !is_through($f, $_, $at) } @servers;
 			return !$open unless $f->{restore} && !$f->{restored};
@@ -459,6 +474,7 @@ sub attempt
 
 	$f{prepare}->() if $f{prepare};
 	my @servers = map { +{ %$_, offset => -s $_->{server}->logfile, other_offset => -s $_->{other}->logfile } } @{ $f{servers} };
+	$_->{may_repeat} = $may_repeat foreach @servers;
 	my $work = sub {
 		eval { cause_and_judge(\%f, @servers); 1 } or $error = $@;
 		$f{cure}->(@servers) if $f{cure} && $f{caused};
@@ -468,7 +484,8 @@ sub attempt
 	{
 		my @events = @{ intercept(\&$work) };
 		my @failures = map { $_->name // '' } grep { $_->causes_fail } @events;
-		if (($error || @failures) && was_too_slow($f{fault}, \@servers, @failures))
+		my $was_early = !$f{caused} && any { is_disturbed($_) } @servers;
+		if ($was_early || ($f{repeat} && ($error || @failures) && was_too_slow($f{fault}, \@servers, @failures)))
 		{
 			diag "$f{fault}: the lease ran short, so the fault is repeated";
 			abandon($_) foreach @servers;
@@ -485,7 +502,10 @@ sub attempt
 	}
 	die $error if $error;
 	clean_up($f{fault}, $_) foreach @servers;
-	return 1;
+	return 1 unless any { $_->{was_paused} } @servers;
+	diag "$f{fault}: the machine was paused when the holders had to end, so the fault is repeated";
+	splice @table, $rows;
+	return 0;
 }
 
 sub run_fault
@@ -493,9 +513,28 @@ sub run_fault
 	my (%f) = @_;
 	return if defined $ENV{MATRIX_ONLY} && $f{fault} !~ /$ENV{MATRIX_ONLY}/;
 
-	foreach my $left (reverse 1 .. ($f{repeat} ? SURVIVAL_ATTEMPTS : 1))
+	foreach my $left (reverse 1 .. SURVIVAL_ATTEMPTS)
 	{
 		last if attempt($left > 1, %f);
+	}
+	return;
+}
+
+# Replace the times at which the test has looked by the servers' own. A backend that crashes logs nothing.
+sub read_server_times
+{
+	my ($s) = @_;
+	my $log = log_since($s->{server}, $s->{offset});
+	foreach my $state (@names)
+	{
+		my $r = $s->{run}{$state};
+		my $end = $states{$state}{end};
+		$r->{granted} &&= answered_at($s->{other}, $r->{waiter});
+		next if $end eq 'idle';
+		$r->{ended} &&=
+			$s->{expect} eq 'crash' ? logged_at($log, postmaster_of($s->{server}), qr/all server processes terminated/)
+		  : $end eq 'gone' ? logged_at($log, $r->{holder}->backend, qr/disconnection: /)
+		  : logged_at($log, $r->{holder}->backend, qr/(?:ERROR|FATAL):  ZK001/);
 	}
 	return;
 }
@@ -504,6 +543,7 @@ sub judge_loss
 {
 	my ($what, $s, $at, $restored) = @_;
 	my $run = $s->{run};
+	read_server_times($s);
 	my $open = join ', ', grep { !$run->{$_}{ended} || !$run->{$_}{granted} } @names;
 	is($open, '', "$what: every holder ended and every waiter was granted");
 
@@ -523,8 +563,15 @@ sub judge_loss
 		{
 			my $ahead = ($moment // $r->{granted}) - $r->{ended};
 			push @ahead, $ahead;
-			cmp_ok($ahead, '>=', -$grace, "$what, $state: ended $in_time")
-			  or diag sprintf 'ended %.3f s, granted %.3f s after the fault', $r->{ended} - $at, $r->{granted} - $at;
+			if ($ahead < -$grace && $s->{may_repeat} && was_paused(($moment // $r->{granted}) - 1, $r->{ended}))
+			{
+				$s->{was_paused} = 1;
+			}
+			else
+			{
+				cmp_ok($ahead, '>=', -$grace, "$what, $state: ended $in_time")
+				  or diag sprintf 'ended %.3f s, granted %.3f s after the fault', $r->{ended} - $at, $r->{granted} - $at;
+			}
 		}
 		finish_holder($what, $s, $state);
 	}

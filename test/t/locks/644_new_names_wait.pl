@@ -8,6 +8,7 @@ use Test::More;
 use Time::HiRes qw(time);
 use ZkManual qw(named_blocks);
 use ZkTest;
+use ZkTimes qw(watch_until was_paused);
 
 zookeeper_only('etcd has no directories');
 
@@ -23,6 +24,15 @@ sub new_role
 	return ZkTest::Session->new($node, user => $role);
 }
 
+# Returns the answer to the statement that the code returns. A try has 0.9 s, so it is repeated after ZK003.
+sub patiently
+{
+	my ($session, $statement) = @_;
+	my $answer;
+	poll_until(sub { ($answer = $session->query($statement->())) !~ /ERROR:  ZK003/ });
+	return $answer;
+}
+
 sub loop_of
 {
 	my ($n, $body) = @_;
@@ -36,7 +46,7 @@ sub reserve_is_left
 {
 	my ($role) = @_;
 	my $session = ZkTest::Session->new($node, user => $role);
-	my $answer = $session->query("SELECT zk_xact_lock_try_acquire('${role}_try'), zk_tick_claim('${role}_job', now())");
+	my $answer = patiently($session, sub { "SELECT zk_xact_lock_try_acquire('${role}_try'), zk_tick_claim('${role}_job', now())" });
 	$session->quit;
 	return like($answer, qr/^\d+\|\d+$/, "$role: a try and a tick pass meanwhile");
 }
@@ -58,9 +68,8 @@ my $flood = new_role('flood');
 my $floods = 0;
 sub exhaust
 {
-	$floods++;
-	return $flood->query(loop_of(1000, "PERFORM zk_xact_lock_try_acquire('flood$floods-' || i || repeat('/d', 19))")) =~ $refused
-	  || die 'the tries are not refused';
+	my $tries = sub { $floods++; loop_of(1000, "PERFORM zk_xact_lock_try_acquire('flood$floods-' || i || repeat('/d', 19))") };
+	return patiently($flood, $tries) =~ $refused || die 'the tries are not refused';
 }
 
 $flood->query(q{SELECT zk_lock_acquire('held', 'write')});
@@ -75,8 +84,11 @@ foreach my $call (
 foreach my $call (q{zk_lock_try_acquire(n)}, q{zk_lock_acquire(n, timeout => '0')}, q{zk_semaphore_try_acquire(n, 2)},
 	q{zk_locks_try_acquire(ARRAY[n, n || 'b'])})
 {
-	$floods++;
-	like($flood->query("BEGIN; SELECT count($call) FROM format('try$floods-%s', 1) p, generate_series(1, 100) i, concat(p, i, '/d/d/d') n; ROLLBACK"),
+	my $tries = sub {
+		$floods++;
+		return "BEGIN; SELECT count($call) FROM format('try$floods-%s', 1) p, generate_series(1, 100) i, concat(p, i, '/d/d/d') n; ROLLBACK";
+	};
+	like(patiently($flood, $tries),
 		qr/$refused.*more than 250, at a rate above 5 per second\.\n/s, "$call does not wait");
 }
 exhaust();
@@ -109,7 +121,7 @@ is(contenders($zk, 'x') + contenders($zk, $deep), 0, 'no request is left');
 
 # Tries take each directory as soon as the allowance has one.
 exhaust();
-$flood->send(loop_of(100_000, q{BEGIN PERFORM zk_xact_lock_try_acquire('greedy' || i); EXCEPTION WHEN configuration_limit_exceeded THEN PERFORM pg_sleep(0.01); END}));
+$flood->send(loop_of(100_000, q{BEGIN PERFORM zk_xact_lock_try_acquire('greedy' || i); EXCEPTION WHEN configuration_limit_exceeded OR SQLSTATE 'ZK003' THEN PERFORM pg_sleep(0.01); END}));
 my @starved = map { ZkTest::Session->new($node, user => 'flood') } 1 .. 3;
 $starved[0]->send(q{SELECT zk_lock_acquire('held')});
 $starved[1]->send(q{SELECT zk_semaphore_acquire('fresh', 2)});
@@ -129,10 +141,33 @@ foreach my $role (sort keys %batches)
 }
 cmp_ok(time - $start, '>', (270 - 200) / 5 - 1, 'after the time that the rate requires');
 
+# A slow machine can keep a loop below the rate. With twenty directories for each name, it exceeds the rate.
+foreach my $role (qw(single procedure semaphore semaphore_wait))
+{
+	my $is_slowed = sub { log_since($node, 0) =~ /role "$role" is slowed/ };
+	next if $is_slowed->();
+	$session{$role}->send($batches{$role} =~ s/\|\| i\b/|| i || repeat('\/d', 20)/r);
+	poll_until($is_slowed);
+	sql($node, 'SELECT pg_cancel_backend(' . $session{$role}->backend . ')');
+	$session{$role}->wait;
+}
+
 # The timeout of a call for several locks can end while it waits, or just after. The first call uses up
 # the allowance that has accumulated, for which a busy machine needs more than 200 ms.
-like($session{several}->query('SELECT zk_xact_locks_acquire(' . names("'late$_/'", 200) . ", timeout => '$_ ms')"), $refused, "several locks, $_ ms: 53400")
-  foreach 2000, 200, 201, 202, 400;
+# A pause of the machine can use up the timeout before the call waits.
+foreach my $ms (2000, 200, 201, 202, 400)
+{
+	my $answer;
+	poll_until(
+		sub {
+			my $began = time;
+			$session{several}->send('SELECT zk_xact_locks_acquire(' . names("'late$began/'", 200) . ", timeout => '$ms ms')");
+			watch_until(sub { $session{several}->answered });
+			$answer = $session{several}->wait;
+			return $answer =~ $refused || !was_paused($began, time);
+		});
+	like($answer, $refused, "several locks, $ms ms: 53400");
+}
 
 # More waiters than the reserve has directories. They must not all spend the same allowance.
 my @crowd = (new_role('crowd'), map { ZkTest::Session->new($node, user => 'crowd') } 1 .. 29);
@@ -149,7 +184,8 @@ is(scalar(grep { $_->wait =~ /FATAL:  57P01/ } @crowd), 30, 'crowd: the waiters 
 
 sql($node, $manual{'raise-allowance'});
 answer_becomes($node, 'SHOW zklock.new_directories_per_second', 300, 'the manual raises the limit');
-is(new_role('raised')->query(loop_of(400, q{PERFORM zk_xact_lock_try_acquire('raised/' || i)})), '', 'and the burst');
+my $try = q{LOOP BEGIN PERFORM zk_xact_lock_try_acquire('raised/' || i); EXIT; EXCEPTION WHEN SQLSTATE 'ZK003' THEN END; END LOOP};
+is(new_role('raised')->query(loop_of(400, $try)), '', 'and the burst');
 
 $_->quit foreach $flood, values %session, @crowd;
 $node->stop;

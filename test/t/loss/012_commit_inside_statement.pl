@@ -7,13 +7,15 @@
 use strict;
 use warnings;
 
+use List::Util qw(all);
 use Test::More;
-use Time::HiRes qw(time);
 use ZkTest;
+use ZkTimes qw(log_times logged_at answered_at watch_until was_paused);
 
 my $zk = coordinator(tick => 500, proxy => 1)->start;
 my $node_a = zk_server('a', $zk, conf => "zklock.session_timeout = 4s\nmax_connections = 100");
 my $node_b = zk_server('b', $zk, hosts => $zk->direct_hosts(1));
+log_times($node_a);
 my $library = shared_library('gate');
 sql($node_a, <<"END");
 CREATE FUNCTION gate_wait(int, int) RETURNS boolean LANGUAGE c AS '$library';
@@ -22,8 +24,6 @@ CREATE TABLE other (x int);
 CREATE SCHEMA s;
 CREATE TABLE s.first (x int PRIMARY KEY);
 CREATE TABLE s.second (x int PRIMARY KEY);
-CREATE TABLE parted (x int) PARTITION BY LIST (x);
-CREATE TABLE part PARTITION OF parted FOR VALUES IN (1);
 CREATE PROCEDURE simple_expression(gate int) LANGUAGE plpgsql AS \$\$
 DECLARE
 	object oid;
@@ -46,11 +46,20 @@ BEGIN
 	COMMIT;
 END \$\$;
 END
-sql($node_a, "CREATE TABLE t$_ (x int PRIMARY KEY); INSERT INTO t$_ SELECT generate_series(1, 100); CREATE INDEX i$_ ON t$_ (x)")
-  foreach 1 .. 9;
 
-my $gate = ZkTest::Session->new($node_a);
-my $gate_pid = $gate->backend;
+# An interrupted statement leaves its first steps behind, so each attempt gets new tables.
+sub create_tables
+{
+	sql($node_a, <<'END' . join '', map { <<"EACH" } 1 .. 9);
+DROP TABLE IF EXISTS part, parted, t1, t2, t3, t4, t5, t6, t7, t8, t9;
+CREATE TABLE parted (x int) PARTITION BY LIST (x);
+CREATE TABLE part PARTITION OF parted FOR VALUES IN (1);
+END
+CREATE TABLE t$_ (x int PRIMARY KEY); INSERT INTO t$_ SELECT generate_series(1, 100); CREATE INDEX i$_ ON t$_ (x);
+EACH
+	return;
+}
+
 my $anything = 'INSERT INTO %s VALUES (0)';
 my $vacuum = 'LOCK TABLE %s IN SHARE UPDATE EXCLUSIVE MODE';
 
@@ -65,14 +74,16 @@ my @cases = (
 	[ 'VACUUM FULL of two', 'VACUUM FULL other, t7', $vacuum, 't7' ],
 	[ 'REINDEX SCHEMA', 'REINDEX SCHEMA s', $anything, 's.second' ],
 	[ 'DETACH CONCURRENTLY', 'ALTER TABLE parted DETACH PARTITION part CONCURRENTLY', 'SELECT count(*) FROM %s', 'parted' ],
-	[ 'CALL: simple expressions after COMMIT', "CALL simple_expression($gate_pid)" ],
-	[ 'CALL: simple expressions after ROLLBACK', "CALL rolls_back($gate_pid)" ],
-	[ 'DO: a statement after COMMIT', "DO \$\$ BEGIN COMMIT; PERFORM public.gate_wait($gate_pid, 60000); INSERT INTO work VALUES ('do'); END \$\$" ],
+	[ 'CALL: simple expressions after COMMIT', "CALL simple_expression(GATE)" ],
+	[ 'CALL: simple expressions after ROLLBACK', "CALL rolls_back(GATE)" ],
+	[ 'DO: a statement after COMMIT', "DO \$\$ BEGIN COMMIT; PERFORM public.gate_wait(GATE, 60000); INSERT INTO work VALUES ('do'); END \$\$" ],
 );
 
-my @runs;
-foreach my $case (@cases)
+# Start a case's statement, and a waiter for its lock. The waits also end if the lease has run short
+# after that position in the log.
+sub begin_case
 {
+	my ($case, $gate, $offset) = @_;
 	my ($what, $statement, $block, $table) = @$case;
 	my $run = { what => $what };
 	if ($block)
@@ -82,42 +93,53 @@ foreach my $case (@cases)
 	}
 	$run->{holder} = ZkTest::Session->new($node_a);
 	$run->{holder}->query("SELECT zk_lock_acquire('$what')");
-	$run->{holder}->send($statement);
-	poll_until(sub {
-		sql($node_a, 'SELECT count(*) FROM pg_stat_activity WHERE wait_event_type IN (\'Lock\', \'Extension\') AND pid = ' . $run->{holder}->backend) }) // die "$what: does not wait";
+	$run->{holder}->send($statement =~ s/GATE/$gate->backend/er);
+	my $waits = q{SELECT count(*) FROM pg_stat_activity WHERE wait_event_type IN ('Lock', 'Extension') AND pid = } . $run->{holder}->backend;
+	poll_until(sub { sql($node_a, $waits) || lease_ran_short($node_a, $offset) }) // die "$what: does not wait";
 	$run->{waiter} = ZkTest::Session->new($node_b);
 	$run->{waiter}->send("SELECT zk_lock_acquire('$what')");
-	poll_until(sub { contenders($zk, $what) == 2 }) // die "$what: nobody waits";
-	push @runs, $run;
+	poll_until(sub { contenders($zk, $what) == 2 || lease_ran_short($node_a, $offset) }) // die "$what: nobody waits";
+	return $run;
 }
 
-$zk->proxy(1, 'freeze');
-my $all = poll_until(
-	sub {
-		foreach my $run (@runs)
-		{
-			$run->{ended} //= time if $run->{holder}->answered;
-			$run->{granted} //= time if $run->{waiter}->answered;
-		}
-		return !grep { !$_->{granted} } @runs;
-	});
-ok(defined $all, 'all waiters were granted');
-foreach my $run (@runs)
+# Cut the holders off. Returns false if the order of the events shows nothing, and the fault may be
+# repeated: the lease ran short before the fault, or the machine was paused when a holder had to end.
+sub lose_locks
 {
-	ok($run->{ended} && $run->{ended} < $run->{granted}, "$run->{what}: ended before the grant");
-	$run->{blocker}->quit if $run->{blocker};
+	my ($may_repeat) = @_;
+	create_tables();
+	my $gate = ZkTest::Session->new($node_a);
+	my $offset = -s $node_a->logfile;
+	my @runs = map { begin_case($_, $gate, $offset) } @cases;
+	my $was_early = lease_ran_short($node_a, $offset);
+
+	$zk->proxy(1, 'freeze');
+	ok(defined watch_until(sub { all { $_->{waiter}->answered } @runs }), 'all waiters were granted');
+	$_->quit foreach $gate, map { $_->{blocker} // () } @runs;
+	foreach my $run (@runs)
+	{
+		like($run->{holder}->wait // '', qr/ERROR:  ZK001: lock "\Q$run->{what}\E" is lost/, "$run->{what}: ZK001");
+		$run->{ended} = logged_at(log_since($node_a, $offset), $run->{holder}->backend, qr/ERROR:  ZK001/) // 'Inf';
+		$run->{granted} = answered_at($node_b, $run->{waiter});
+		$_->quit foreach @$run{qw(holder waiter)};
+	}
+	is(sql($node_a, q{SELECT count(*) FROM pg_largeobject_metadata}), 0, 'no large object was made');
+	is(sql($node_a, q{SELECT count(*) FROM work}), 0, 'no row was written');
+	$zk->proxy(1, 'pass');
+	wait_for_lease($node_a);
+
+	my @late = grep { $_->{ended} >= $_->{granted} } @runs;
+	return 0 if $may_repeat && ($was_early || (@late && all { was_paused($_->{granted} - 1, $_->{ended}) } @late));
+	ok(!$was_early, 'the lease has lasted until the fault');
+	cmp_ok($_->{ended}, '<', $_->{granted}, "$_->{what}: ended before the grant") foreach @runs;
+	return 1;
 }
-$gate->quit;
-foreach my $run (@runs)
+
+foreach my $left (reverse 0 .. SURVIVAL_ATTEMPTS - 1)
 {
-	like($run->{holder}->wait // '', qr/ERROR:  ZK001: lock "\Q$run->{what}\E" is lost/, "$run->{what}: ZK001");
-	$run->{holder}->quit;
-	$run->{waiter}->quit;
+	last if lose_locks($left);
+	diag 'the machine was too slow, so the fault is repeated';
 }
-is(sql($node_a, q{SELECT count(*) FROM pg_largeobject_metadata}), 0, 'no large object was made');
-is(sql($node_a, q{SELECT count(*) FROM work}), 0, 'no row was written');
-$zk->proxy(1, 'pass');
-wait_for_lease($node_a);
 
 # Where nothing is lost all of them work, and a procedure may give its lock back and take it
 # again between its transactions.

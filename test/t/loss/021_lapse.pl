@@ -8,6 +8,7 @@ use warnings;
 use Test::More;
 use Time::HiRes qw(time sleep);
 use ZkTest;
+use ZkTimes qw(watch_until was_paused);
 
 # An unknown tick leaves the lease well short of the ZooKeeper session, and on etcd it is short by a
 # tenth: room for a lapse that is over before the expiry.
@@ -72,26 +73,45 @@ my $first_session = members($zk, 'a');
 	$_->quit foreach $idle, $doomed, $stopped, $reader, $newcomer;
 }
 
-# Two outages, together longer than the lease, but neither alone: nothing happens.
+# The other cases need no room between a lapse and the expiry. On ZooKeeper, their lease is up to 9 s.
+unless (on_etcd())
 {
-	my $offset = -s $log;
+	$node->append_conf('postgresql.conf', "zklock.session_timeout = 10s\nzklock.server_tick_time = 500ms");
+	$node->restart;
+	wait_for_lease($node);
+}
+
+# Two outages, together longer than the lease, but neither alone: nothing happens. A pause of the machine
+# lengthens an outage, so the case is repeated if the lease has run short after one.
+foreach my $left (reverse 0 .. SURVIVAL_ATTEMPTS - 1)
+{
+	my ($offset, $began) = (-s $log, time);
 	my $holder = ZkTest::Session->new($node);
 	$holder->query(q{BEGIN; INSERT INTO work VALUES ('twice'); SELECT zk_xact_lock_acquire('twice')});
-	my ($outage, $pause) = on_etcd() ? (10, 4) : (1.9, 1.1);
+	my ($outage, $pause) = on_etcd() ? (10, 4) : (4.6, 2);
 	$holder->send('SELECT pg_sleep(' . 2 * ($outage + $pause) . ')');
 	foreach (1, 2)
 	{
 		# exactly these lengths are what is tested
 		$zk->proxy(1, 'freeze');
-		sleep $outage;
+		watch_until(sub { 0 }, $outage);
 		$zk->proxy(1, 'pass');
-		sleep $pause;
+		watch_until(sub { 0 }, $pause);
 	}
-	unlike($holder->wait, qr/ERROR/, 'two short outages: the statement is not cancelled');
-	unlike($holder->query('COMMIT'), qr/ERROR/, 'two short outages: it commits');
+	my @answers = ($holder->wait, $holder->query('COMMIT'));
+	$holder->quit;
+	if ($left && lease_ran_short($node, $offset) && was_paused($began, time))
+	{
+		diag 'the machine was paused, so the two outages are repeated';
+		sql($node, q{DELETE FROM work WHERE what = 'twice'});
+		wait_for_full_lease($node);
+		next;
+	}
+	unlike($answers[0], qr/ERROR/, 'two short outages: the statement is not cancelled');
+	unlike($answers[1], qr/ERROR/, 'two short outages: it commits');
 	is(rows($node, 'twice'), 1, 'two short outages: the row is there');
 	unlike(PostgreSQL::Test::Utils::slurp_file($log, $offset), qr/lease lapsed/, 'two short outages: no lapse');
-	$holder->quit;
+	last;
 }
 
 # Lost and not acknowledged.
