@@ -34,9 +34,9 @@ use constant QUOTA => 24_000_000;    # of etcd's database, in bytes
 
 my ($zk, @servers, @clients, $count, $vigil);
 
-# A member of etcd 3.4 diverges if it restarts between the end of an alarm and the next write; see
-# doc/etcd.md. No node is killed while this file exists. It is a file because a child ends the alarm.
-my $disarming;
+# Before etcd 3.6, a member can diverge if it restarts between the start of an alarm and the next write;
+# 833 tests that. No node is killed while this file exists. It is a file because a child raises the alarm.
+my $alarm_file;
 
 # These two are for the clients, and use Perl's generator.
 sub chance { my ($percent) = @_; return rand(100) < $percent; }
@@ -71,7 +71,7 @@ sub start_chaos_coordinator
 		my $credentials = PostgreSQL::Test::Utils::tempdir() . '/credentials';
 		write_file($credentials, "chaos:secret\n");
 		chmod 0600, $credentials;
-		$disarming = "$credentials.disarming" if EtcdCluster::version() =~ /^3\.4\./;
+		$alarm_file = "$credentials.alarm" if EtcdCluster::version() =~ /^3\.[45]\./;
 		$zk->add_user('chaos', 'secret', ROOT . '/');
 		$zk->enable_auth('root');
 		$settings = "zklock.credentials_file = '$credentials'";
@@ -164,7 +164,7 @@ my %faults = (
 	'node killed' => sub {
 		my $n = choose(running()) // return;
 		return if grep { !$zk->pid($_) } $zk->all;
-		return if $disarming && -e $disarming;
+		return if $alarm_file && -e $alarm_file;
 		$zk->kill_node($n);
 		return sub { $zk->start_node($n, wait => 0) };
 	},
@@ -260,6 +260,12 @@ $faults{'KDC frozen'} = sub {
 sub exhaust_quota
 {
 	my ($seconds) = @_;
+
+	# A node that was killed earlier must be back first.
+	foreach my $n ($alarm_file ? $zk->all : ())
+	{
+		poll_until(sub { $zk->status($n) }) // die "node $n does not answer";
+	}
 	my $full = poll_until(
 		sub {
 			# any member may be frozen or cut off
@@ -286,7 +292,6 @@ sub make_room
 			my $revision = eval { $zk->revision } // return 0;
 			$zk->v3('kv/compaction', { revision => $revision, physical => JSON::PP::true }, timeout => 3);
 			$zk->v3('maintenance/defragment', {}, node => $_, timeout => 3) foreach grep { $is_large->($_) } $zk->all;
-			write_file($disarming, '') if $disarming;
 			return eval {
 				$zk->disarm;
 				$zk->put('/disarmed', 1);
@@ -296,7 +301,7 @@ sub make_room
 
 	# etcd saves its database every 100 ms.
 	sleep 0.5;
-	unlink $disarming if $disarming;
+	unlink $alarm_file if $alarm_file;
 	return;
 }
 
@@ -305,6 +310,7 @@ sub make_room
 	'database full' => sub {
 		return if grep { $_ eq $_[0] } values %aside;
 		my $seconds = draw(choose(1, 6));
+		write_file($alarm_file, '') if $alarm_file;
 		return aside($_[0], sub { exhaust_quota($seconds) });
 	},
 	'authentication disabled' => sub { return aside($_[0], sub { $zk->v3_ok('auth/disable', {}) }) },
