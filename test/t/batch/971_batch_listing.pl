@@ -36,6 +36,20 @@ like(batch('move', where => 'CASE id WHEN 1 THEN true ELSE pg_sleep(2.1) IS NULL
 	'a search that takes longer than statement_timeout');
 run('live', 'ALTER ROLE batch RESET statement_timeout');
 
+# Keepalives at the source alone could leave a listing waiting, because it has no time limit. Beside a short
+# tcp_user_timeout, they would end a chunk after one lost probe.
+run('live', "ALTER ROLE batch SET tcp_keepalives_$_") foreach 'idle = 7200', 'interval = 75', 'count = 9';
+foreach my $case ([ 0, 10 ], [ '10s', 7200 ], [ '100s', 10 ])
+{
+	my ($user_timeout, $in_chunk) = @$case;
+	run('live', "ALTER ROLE batch SET tcp_user_timeout = '$user_timeout'");
+	tables(live => "$plain; INSERT INTO item VALUES (1)");
+	my $expected = "CASE WHEN current_query() ~ ('DEL' || 'ETE') THEN $in_chunk ELSE 7200 END";
+	my $where = "current_setting('tcp_keepalives_idle')::int = $expected";
+	like(batch('purge', where => $where, more => 'dry_run => true'), qr/found 1 row/, 'a listing gets no keepalives');
+	like(batch('purge', where => $where), qr/purged 1 row/, "the keepalives of a chunk with tcp_user_timeout = $user_timeout");
+}
+
 SKIP:
 {
 	skip 'transaction_timeout needs PostgreSQL 17', 3 if $far->pg_version < 17;
