@@ -94,6 +94,18 @@ errmsg(const char *fmt, ...)
 }
 
 int
+errhidestmt(bool hide)
+{
+	return 0;
+}
+
+int
+errhidecontext(bool hide)
+{
+	return 0;
+}
+
+int
 errdetail(const char *fmt, ...)
 {
 	return 0;

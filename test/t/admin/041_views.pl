@@ -59,6 +59,7 @@ like($b->wait(BEFORE_RECHECK), qr/^\d+$/, 'and the next one holds');
 like(slurp_file($node_a->logfile, $log_a), qr/lock "bill" of process \d+ is lost.*taken away by user ".*" of server "b"/s, "in the holder's log");
 like(slurp_file($node_a->logfile, $log_a), qr/WARNING:  01000: zklock: lock "bill"/, 'as a warning');
 like(slurp_file($node_b->logfile, $log_b), qr/lock "bill" was taken from "a" process \d+ by user ".*" of server "b": the holder released it on request/, 'and in that of the server where it was done');
+unlike(slurp_file($node_b->logfile, $log_b), qr/was taken from .*\n.*LOCATION: .*\n.*STATEMENT: /, 'without the statement');
 like(slurp_file($node_b->logfile, $log_b), qr/acquired lock "bill" after \d+ ms/, 'which also says that the wait is over');
 is(sql($node_a, q{SELECT state FROM zk_locks WHERE name = 'bill'}), 'lost', 'the loss is not acknowledged');
 $a->query(q{SELECT zk_lock_release('bill')});

@@ -191,4 +191,5 @@ $_->quit foreach $flood, values %session, @crowd;
 $node->stop;
 is(scalar(() = log_since($node, 0) =~ /role "$_" is slowed to 5 new lock names per second/g), 1, "$_: the log reports the delay once")
   foreach sort keys %batches;
+unlike(log_since($node, 0), qr/is slowed to .*\n(?:.*(?:HINT|LOCATION): .*\n)*.*(?:STATEMENT|CONTEXT): /, 'without the statement');
 done_testing();
