@@ -12,6 +12,7 @@
 #include "mb/pg_wchar.h"
 #include "utils/memutils.h"
 
+#include "backend/job/attempt.h"
 #include "backend/job/caught.h"
 #include "common/errors.h"
 
@@ -49,7 +50,7 @@ find_note(const ZklStarted *attempt, Oid target, const char *resource)
 static void
 add_note(ZklStarted *attempt, Oid target, const char *resource, const ErrorData *error)
 {
-	char	   *text = psprintf("%s: %s", unpack_sql_state(error->sqlerrcode), error->message);
+	char	   *text = zkl_job_error_text(error);
 	int			length = pg_mbcliplen(text, (int) strlen(text), ZKL_ERROR_SIZE - 1);
 	MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
 	Note	   *note = palloc(sizeof(Note));
