@@ -137,6 +137,15 @@ my $terminal = $pty->ttyname;
 # A session leader that opens a terminal makes it its controlling terminal.
 my $interactive = job('terminal', { prepare => sub { POSIX::dup2(POSIX::open($terminal, POSIX::O_RDWR), 0) } },
 	'sh', '-c', 'while read line; do echo "got $line"; done');
+# Inside $(...), an interactive bash ignores the signals with which a terminal stops a process.
+my $second_pty = IO::Pty->new;
+my $as_substitution = sub {
+	POSIX::dup2(POSIX::open($second_pty->ttyname, POSIX::O_RDWR), 0);
+	POSIX::sigaction($_, POSIX::SigAction->new('IGNORE')) foreach POSIX::SIGTTIN, POSIX::SIGTTOU, POSIX::SIGTSTP;
+};
+my $prompt = job('prompt', { prepare => $as_substitution }, 'sh', '-c', 'stty -echo; read line; echo "got $line"');
+syswrite $second_pty, "secret\n";
+is($prompt->status . ' ' . $prompt->stdout, "0 got secret\n", 'a prompt works in a command substitution');
 $_->await(stdout => qr/ready/) foreach $signalled, $nohup;
 kill 'TSTP', $signalled->pid;
 foreach my $signal (@signals)
