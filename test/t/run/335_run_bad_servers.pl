@@ -1,7 +1,5 @@
 # One bad server does not stop zklock-run: it goes on to the next host. A job also prints the warning
 # about missed ticks.
-#
-# Either coordinator will do.
 
 use strict;
 use warnings;
@@ -65,5 +63,39 @@ sql($good, schedule_hourly('gap') . q{; SELECT zk_tick_reset('gap', '} . tick(0)
 like(result(ZkRun->start($good, qw(-q -g 4s -U jobs --job gap -- echo ran))), qr/\A0\|ran\n\|zklock-run: WARNING:  job "gap" skips 1 tick/,
 	'a missed tick is reported, also with --quiet');
 
-$_->stop foreach $good, $bad, $standby;
+sub hosts { my @servers = @_; return ('--host', join(',', map { $_->host } @servers), '-p', join ',', map { $_->port } @servers); }
+
+is(ZkRun->start($good, hosts(@$_), qw(-U plain --job a//b -- true))->status, 64, 'an invalid name gives 64 beside another refusal')
+  foreach [ $bad, $good ], [ $good, $bad ];
+
+SKIP:
+{
+	skip 'only ZooKeeper shows that a clock is ahead', 2 if on_etcd();
+	skip 'an instrumented server has its own preloaded library', 2 unless ZkTest::Clock->possible;
+	my $clock = ZkTest::Clock->new;
+	$clock->set(1);
+	my $ahead = do { local %ENV = (%ENV, $clock->environment); job_server('ahead', $zk) };
+	foreach my $mode ('retry', 'no retry')
+	{
+		sql($good, "SELECT zk_job_schedule('$mode', '1 day', mode => '$mode', first_at => now() - interval '1 min')");
+		like(result(ZkRun->start($good, hosts($ahead, $good), qw(-q -g 4s --job), $mode, qw(-- echo ran))), qr/\A0\|ran\n/,
+			"$mode: the first server's clock is ahead");
+	}
+	$ahead->stop;
+}
+
+# A failover, during which no host accepts a connection
+my $holder = ZkTest::Session->new($good);
+$holder->query(q{SELECT zk_lock_acquire('taken')});
+my @primary = (hosts($bad, $standby), qw(-g 4s -d target_session_attrs=primary));
+my ($patient, $hasty) = map { ZkRun->start($good, @primary, @$_, qw(taken -- echo ran)) } [], [qw(-w 15)];
+$_->await(stderr => qr/waiting for lock/) foreach $patient, $hasty;
+$bad->stop('immediate');
+like(result($hasty), qr/\A69\|\|.*waiting for a server/s, 'the timeout ends the wait for a new primary');
+is(ZkRun->start($good, @primary, qw(taken -- true))->status, 69, 'a new run does not wait for one');
+$standby->promote;
+$holder->quit;
+like(result($patient), qr/\A0\|ran\n/, 'a waiting run survives the failover');
+
+$_->stop foreach $good, $standby;
 done_testing();
