@@ -111,6 +111,8 @@ my %metric = map { $_ => 1 } map { my ($name, $list) = @$_; map { "${name}_$_" }
 my %used = map { $_ => 1 } $rules =~ /\b(zklock_\w+)/g;
 cmp_ok(scalar keys %used, '>', 5, 'the alerts use metrics');
 is(join(' ', grep { !$metric{$_} } sort keys %used), '', 'postgres_exporter.yml has them all');
+my @exported = split /^(?=zklock_)/m, slurp_file('doc/examples/postgres_exporter.yml');
+is(join(' ', map { /^(\w+)/ } grep { !/^  master: true\n  tags: \[cluster\]$/m } @exported), '', 'each query runs in one database only');
 SKIP:
 {
 	my $promtool = promtool() or skip 'no promtool, and no package prometheus that has it', 3;
