@@ -68,14 +68,14 @@ sub take_turns
 
 # start_ensemble($kind, $nodes, $name, $megabytes): zookeeper, zookeepers (with TLS) or etcd, with so many
 # nodes. As in production, so with fsync; ZooKeeper with the full JIT and a tickTime of 2 s. $megabytes is
-# ZooKeeper's heap or etcd's quota; without it they are no worry.
+# ZooKeeper's heap or etcd's quota; without it they are no worry. Further arguments are flags for Java.
 sub start_ensemble
 {
-	my ($kind, $nodes, $name, $megabytes) = @_;
+	my ($kind, $nodes, $name, $megabytes, @java) = @_;
 	my @common = (nodes => $nodes, name => $name, fsync => 1);
 	progress("starting $kind, nodes: $nodes");
 	return EtcdCluster->new(@common, quota => ($megabytes // 0) * 2**20, args => ['--enable-pprof'])->start if $kind eq 'etcd';
-	push @common, java => [ '-Xmx' . ($megabytes // 512) . 'm', '-XX:TieredStopAtLevel=4', '-Dzookeeper.preAllocSize=65536' ];
+	push @common, java => [ '-Xmx' . ($megabytes // 512) . 'm', '-XX:TieredStopAtLevel=4', '-Dzookeeper.preAllocSize=65536', @java ];
 	return ZkSecureEnsemble->new(@common, security => ZkSecurity->new, tls => 1)->start if $kind eq 'zookeepers';
 	return ZkEnsemble->new(@common)->start;
 }
@@ -84,10 +84,10 @@ sub start_ensemble
 # first to be measured would pay for the JIT. That warms up Curator's JVM as well.
 sub ensemble
 {
-	my ($kind, $nodes) = @_;
-	my $name = "$kind$nodes-";
+	my ($kind, $nodes, @java) = @_;
+	my $name = "$kind$nodes-" . (@java ? 'tuned-' : '');
 	return $ensemble{$name} if $ensemble{$name};
-	my $coordinator = start_ensemble($kind, $nodes, $name);
+	my $coordinator = start_ensemble($kind, $nodes, $name, undef, @java);
 	curator($coordinator, $_, 16, 2 * max($seconds, 3)) foreach $kind eq 'etcd' ? () : qw(own one);
 	return $ensemble{$name} = $coordinator;
 }

@@ -32,7 +32,7 @@ my %rows;
 
 sub section_capacity
 {
-	my @products = map { measure_capacity(ensemble($_, $most_nodes)) } @coordinators;
+	my @products = map { measure_capacity(ensemble($_, $most_nodes, '-Dznode.container.maxPerMinute=60000')) } @coordinators;
 	measure_breaking($_) foreach @coordinators;
 	my $row = sub { my ($what, $field) = @_; return "| $what | " . join(' | ', map { $rows{$_}{$field} // '' } @products) . ' |'; };
 	my $estimate = sub {
@@ -50,7 +50,7 @@ sub section_capacity
 		$estimate->('Cycles on new names until 1 GB of heap or quota is full', 'lasts', '%s with ' . SMALL . ' MB', 'broke'),
 		$row->('What happens when it is full', 'error'),
 		$row->('State of an existing lock, one session timeout after it is full', 'kept'),
-		$row->("Removal of unused names' directories", 'removed'),
+		$row->("Removal of unused names' directories, in the best second", 'removed'),
 		$row->(sprintf('Time to join a queue of %s', number(QUEUE)), 'place'));
 	return;
 }
@@ -263,17 +263,16 @@ sub write_capacity
 	my ($products, @rows) = @_;
 	my %text = (
 		ZooKeeper => <<'END',
-**On ZooKeeper**, the first limit is the rate of new names (`'order/' || id`). Each leaves a directory, and the leader
-removes at most 10,000 a minute by default (the Java property `znode.container.maxPerMinute`). At a higher rate they fill the heap, and
-the node slows down or stops responding. Raise that property as
-[the setup](zookeeper.md#load-and-limits) does, or map the IDs to a fixed set of names. With reused names, the
+**On ZooKeeper**, the first limit is [the rate of new names](zookeeper.md#load-and-limits). The table
+has their removal with the setup's `znode.container.maxPerMinute`. If that is too slow, map your IDs
+to a fixed set of names. With reused names, the
 limit is the disk: every node writes twice for a lock that is requested alone, a slow fsync limits throughput before the processor does,
 and the log grows until `autopurge` runs. One server is limited to 900 kB of paths, about 9,000 locks with names of 30 bytes. Clients that read a
 lock's whole queue, such as Curator, reject responses above 1 MB, or about 17,000 contenders; zklock accepts them.
 END
 		etcd => <<'END',
-**On etcd**, the first limit is the database size. History grows with each cycle until it is compacted. At 2 GB, or
-`--quota-backend-bytes`, etcd raises an alarm and no new lock can be acquired; the table counts cycles until it refuses a
+**On etcd**, the first limit is [the database's quota](etcd.md#compaction-and-the-quota).
+The table counts cycles until etcd refuses a
 new session. With a retention of one hour,
 the database holds up to two hours of history. A sustained rate above that in the table needs a shorter retention or a larger
 quota, and longer names need more space. The next limit is the disk. A lock's queue is limited to about 100,000 contenders,
