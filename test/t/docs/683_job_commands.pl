@@ -122,9 +122,8 @@ like(sql($node{pg2}, $linked{calls}), qr/^billing\|disabled/, 'a disabled entry 
 sql($node{pg2}, $enable . q{'billing'});
 answer_becomes($node{pg2}, $linked{calls}, qr/^billing\|succeeded/, 'an enabled one does');
 
-# The purge of pg_cron's log, adapted as doc/scheduled-jobs.md says
-my ($purge) = slurp_file('doc/examples/job_server.sql') =~ /.*^(BEGIN;.*)/ms;
-sql($node{pg2}, $purge =~ s/billing/app/gr =~ s/:'cron_database'/'postgres'/r);
+# The purge of pg_cron's log
+sql($node{pg2}, $linked{'purge-calls'} =~ s/billing/app/gr);
 sql($node{pg2}, q{UPDATE cron.job_run_details SET end_time = '2000-01-01'});
 sql($node{pg2}, sql($node{pg2}, q{SELECT 'SET ROLE ' || username || ';' || command FROM cron.job WHERE jobname = 'purge'}));
 is(sql($node{pg2}, q{SELECT count(*) FROM cron.job_run_details WHERE end_time = '2000-01-01'}), 0,

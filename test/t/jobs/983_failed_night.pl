@@ -15,7 +15,7 @@ use ZkTest;
 
 my $page = 'doc/troubleshooting.md';
 my %block = named_blocks($page);
-my ($section) = slurp_file($page) =~ /^## A failed night\n(.*?)^## /ms;
+my ($section) = slurp_file($page) =~ /^## A failed night\n(.*?)^### /ms;
 my @rows = map { [ split / \| /, $_ ] } $section =~ /^\| (`.*) \|$/mg;
 
 my ($home, $far) = start_rig('timezone = UTC');
