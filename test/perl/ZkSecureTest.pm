@@ -24,7 +24,7 @@ use ZkSecurity;
 use ZkTest;
 
 our @EXPORT = qw(secure_ensemble secure_server restart_with reload_with session_field eventually refuses connects reconnects
-  lose_session_at_reconnect keeps_secrets says logs);
+  lose_session_at_reconnect keeps_secrets says logs listening);
 
 my $security;
 
@@ -174,6 +174,15 @@ sub lose_session_at_reconnect
 	like($holder->wait(0), qr/ZK001/, "$what: the holder was stopped before");
 	$_->quit foreach $holder, $waiter;
 	return $seconds;
+}
+
+# listening($server): the addresses on which the server's worker listens, in the notation of /proc.
+sub listening
+{
+	my ($server) = @_;
+	my $worker = worker_of($server);
+	my %own = map { (readlink($_) // '') =~ /^socket:\[(\d+)\]/ ? ($1 => 1) : () } glob "/proc/$worker/fd/*";
+	return map { $_->[1] } grep { $_->[3] eq '0A' && $own{ $_->[9] } } map { [split] } split /\n/, slurp_file("/proc/$worker/net/tcp");
 }
 
 # keeps_secrets($node, @secrets): assert that neither the log nor zk_session has one, and that no process crashed.

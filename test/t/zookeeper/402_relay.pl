@@ -1,10 +1,9 @@
-# The relay's port serves only the worker, and exists only with TLS or SASL. The relay forwards large
-# packets, needs few descriptors, and does not let a refused holder keep its lock.
+# The relay's port exists only with TLS or SASL. The relay forwards large packets, needs few
+# descriptors, and does not let a refused holder keep its lock.
 
 use strict;
 use warnings;
 
-use IO::Select;
 use IO::Socket::INET;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -19,40 +18,7 @@ my $security = $zk->security;
 my $node = secure_server('a', $zk);
 connects($node, 'at first');
 
-# The addresses on which the server's worker listens, in the notation of /proc
-sub listening
-{
-	my ($server) = @_;
-	my $worker = worker_of($server);
-	my %own = map { (readlink($_) // '') =~ /^socket:\[(\d+)\]/ ? ($1 => 1) : () } glob "/proc/$worker/fd/*";
-	return map { $_->[1] } grep { $_->[3] eq '0A' && $own{ $_->[9] } } map { [split] } split /\n/, slurp_file("/proc/$worker/net/tcp");
-}
-
-my @addresses = listening($node);
-like("@addresses", qr/^(?:0100007F|7F000001):\w{4}$/, 'the worker has one port, on loopback');
-my $port = hex((split /:/, $addresses[0])[1]);
-
-# Send a session handshake to the port. Returns what comes back.
-sub call_port
-{
-	my $socket = IO::Socket::INET->new("127.0.0.1:$port") or die "cannot connect: $!";
-	local $SIG{PIPE} = 'IGNORE';
-	syswrite $socket, pack 'N/a', pack 'x12 N x8 N/a x', 10000, "\0" x 16;
-	IO::Select->new($socket)->can_read($patience) or die 'the relay keeps the connection open';
-	sysread $socket, my $bytes, 100;
-	return $bytes // '';
-}
-
 my $connects = session_field($node, 'connects');
-is(join('', map { call_port() } 1 .. 200), '', 'another process gets no byte while the worker is connected');
-is(session_field($node, 'connects'), $connects, "and does not disturb the worker's connection");
-
-# The library pauses before it connects again. The relay is idle then, and the server is in reach.
-my $received = '';
-reconnects($node, sub { $zk->proxy(1, 'cut'); $received .= call_port() foreach 1 .. 200 }, 'calls during a reconnection') foreach 1 .. 3;
-is($received, '', 'another process gets no byte then either');
-
-$connects = session_field($node, 'connects');
 my $holder = ZkTest::Session->new($node);
 $holder->query(q{SELECT zk_locks_acquire(array_agg(repeat('b', 100) || '/' || repeat('c', 100) || i)) FROM generate_series(1, 200) i}, $patience);
 is(sql($node, q{SELECT count(*) FROM zk_locks WHERE name LIKE 'bb%' AND state = 'held'}), 200, 'batches that exceed a TLS record');
