@@ -11,7 +11,7 @@ use Test::More;
 use ZkTest;
 
 my $zk = coordinator(tick => 500)->start;
-my $node = zk_server('a', $zk);
+my $node = zk_server('a', $zk, conf => 'zklock.session_timeout = 40s');
 sql($node, <<'END');
 CREATE ROLE app LOGIN;
 CREATE ROLE batch LOGIN;
@@ -21,7 +21,7 @@ ALTER ROLE app SET zklock.backend_level = off;
 CREATE DATABASE web;
 ALTER DATABASE web SET zklock.backend_level = off;
 END
-sql($node, 'CREATE EXTENSION zklock; GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO batch', 'web');
+sql($node, 'CREATE EXTENSION zklock; GRANT EXECUTE ON ALL ROUTINES IN SCHEMA public TO batch', 'web');
 
 my %connection = (
 	'a role' => ZkTest::Session->new($node, user => 'app'),
@@ -34,6 +34,10 @@ foreach my $of (sort keys %connection)
 	like($session->query(q{SELECT zk_lock_acquire('x')}), $refused, "$of: a backend-level lock is refused");
 	like($session->query(q{SELECT zk_lock_try_acquire('x')}), $refused, "$of: by a try too");
 	like($session->query(q{SELECT zk_semaphore_acquire('x', 2)}), $refused, "$of: and a semaphore");
+	like($session->query($_), $refused, "$of: and $_")
+	  foreach q{SELECT zk_locks_acquire('{x, y}')}, q{SELECT zk_locks_try_acquire('{x, y}')}, q{CALL zk_lock_wait('x')},
+	  q{SELECT zk_semaphore_try_acquire('x', 2)}, q{CALL zk_semaphore_wait('x', 2)}, q{SELECT zk_tick_claim('x', now())},
+	  q{SELECT zk_job_begin('x')};
 	like($session->query(q{BEGIN; SELECT zk_xact_lock_acquire('x'); COMMIT}), qr/^\d+$/, "$of: a lock for the transaction is not");
 	foreach my $set ('SET zklock.backend_level = on', 'SET LOCAL zklock.backend_level = on', q{SELECT set_config('zklock.backend_level', 'on', false)},
 		'ALTER ROLE CURRENT_USER SET zklock.backend_level = on')

@@ -136,6 +136,8 @@ like(as('other', q{SELECT zk_fence_check('told', 49)}), qr/newest token is 50, p
 is($node->safe_psql('app', q{SELECT client_addr IS NULL FROM pg_stat_activity WHERE usename = 'owner' LIMIT 1}, extra_params => [ '-U', 'other' ]), 't', 'which pg_stat_activity hides as well');
 like(as('owner', q{SELECT zk_fence_check('told', 49)}), qr/process \d+, client 127\.0\.0\.1\.$/m, 'the user himself is');
 like(as('monitor', q{SELECT zk_fence_check('told', 49)}), qr/process \d+, client 127\.0\.0\.1\.$/m, 'and pg_read_all_stats');
+superuser(q{CREATE FUNCTION public.stale() RETURNS void SECURITY DEFINER RETURN zk_fence_check('told', 49)});
+like(as('other', 'SELECT public.stale()'), qr/process \d+\.$/m, "a superuser's function does not tell it either");
 $_->quit foreach $session, $other;
 $node->safe_psql('app', q{DROP OWNED BY owner});
 $node->safe_psql('postgres', q{ALTER DATABASE app OWNER TO CURRENT_USER; DROP ROLE owner});

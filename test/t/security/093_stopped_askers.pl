@@ -44,31 +44,6 @@ works('before');
 # Answered while they are stopped: more of them than there are desks.
 my @askers = map { ZkTest::Session->new($node, user => 'watcher') } 1 .. 12;
 
-# Stop monitors while they occupy all of their mailboxes, and return the seconds that zk_lock_break then
-# takes. The coordinator is frozen meanwhile, so that no monitor gets its answer before it is stopped.
-sub break_beside_stopped_monitors
-{
-	my $lock = 'x' . ++$number;
-	$holder->query("SELECT zk_lock_acquire('$lock')");
-	$zk->freeze_node(1);
-	$_->send("SELECT count(*) FROM zk_lock_queue('$lock')") foreach @askers;
-	my $occupied = poll_until(
-		sub { $viewer->query(q{SELECT count(*) FROM pg_stat_activity WHERE usename = 'watcher' AND wait_event_type = 'Extension'}) == @askers },
-		1);
-	stop(@askers);
-	my $start = time;
-	$zk->thaw_node(1);
-	is($operator->query("SELECT zk_lock_break('$lock')"), 'released', 'all mailboxes occupied: zk_lock_break');
-	my $took = time - $start;
-	kill 'CONT', map { $_->backend } @askers;
-	$_->wait foreach @askers;
-	$holder->query('SELECT zk_lock_release_all()');
-	return defined $occupied ? $took : 1;
-}
-
-# The worker reclaims the mailbox of a stopped backend half a second after the answer.
-ok(ever_faster_than(0.5, \&break_beside_stopped_monitors), 'zk_lock_break does not wait for the mailbox of a monitor');
-
 ASKED:
 {
 	my $lock = 'asked';

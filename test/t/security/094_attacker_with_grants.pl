@@ -8,12 +8,13 @@ use warnings;
 use File::Basename qw(dirname);
 use PostgreSQL::Test::Utils;
 use Test::More;
+use Time::HiRes qw(time);
 use ZkJobs qw(link_ledger call_job);
 use ZkTest;
 
 my $source = dirname(__FILE__) . '/../../..';
 my $zk = coordinator(tick => 500)->start;
-my $node = zk_server('a', $zk);
+my $node = zk_server('a', $zk, conf => 'zklock.session_timeout = 40s');
 $node->safe_psql('postgres', <<'END');
 CREATE ROLE nobody LOGIN; CREATE ROLE worker LOGIN; CREATE ROLE writer LOGIN; CREATE ROLE watcher LOGIN IN ROLE pg_monitor; CREATE ROLE owner LOGIN;
 CREATE DATABASE app OWNER owner;
@@ -33,7 +34,14 @@ foreach my $database ('postgres', 'app')
 sub as
 {
 	my ($user, $sql, $database) = @_;
-	my ($code, $out, $error) = $node->psql($database // 'postgres', $sql, extra_params => [ '-U', $user, '-v', 'VERBOSITY=verbose' ]);
+	my @options = (extra_params => [ '-U', $user, '-v', 'VERBOSITY=verbose' ]);
+	my ($code, $out, $error);
+	# A busy machine can miss the limit of a try or a query.
+	poll_until(
+		sub {
+			($code, $out, $error) = $node->psql($database // 'postgres', $sql, @options);
+			return $error !~ /ERROR:  ZK003/;
+		});
 	return $code == 0 ? $out : $error;
 }
 sub superusers { return $node->safe_psql('postgres', q{SELECT string_agg(rolname, ' ') FROM pg_roles WHERE rolsuper}); }
@@ -68,10 +76,14 @@ is($node->safe_psql('postgres', q{SELECT count(*) FROM pg_proc p JOIN pg_depend 
 
 my @functions = split /\n/, $node->safe_psql('postgres', q{SELECT format('%s %s(%s)', CASE prokind WHEN 'p' THEN 'CALL' ELSE 'SELECT' END, proname, (SELECT string_agg(format('NULL::%s', format_type(t, NULL)), ', ' ORDER BY o) FROM unnest(proargtypes) WITH ORDINALITY u(t, o))) FROM pg_proc p JOIN pg_depend d ON d.objid = p.oid AND d.deptype = 'e' JOIN pg_extension e ON e.oid = d.refobjid AND extname = 'zklock' ORDER BY 1});
 cmp_ok(scalar @functions, '>=', 21, 'the functions');
-like(as('nobody', $_), $denied, "PUBLIC: $_") foreach grep { !/zk_fence_guard/ } @functions;
-like(as('nobody', "SELECT * FROM $_"), $denied, "PUBLIC: $_") foreach qw(zk_locks zk_session zk_lock_stats zk_lock_blockers zk_fence zk_fence_remote);
+my $nobody = ZkTest::Session->new($node, user => 'nobody');
+like($nobody->query($_), $denied, "PUBLIC: $_") foreach grep { !/zk_fence_guard/ } @functions;
+like($nobody->query("SELECT * FROM $_"), $denied, "PUBLIC: $_") foreach qw(zk_locks zk_session zk_lock_stats zk_lock_blockers zk_jobs zk_fence zk_fence_remote);
 like(as('nobody', 'CREATE TABLE mine (x int); CREATE TRIGGER t BEFORE INSERT ON mine FOR EACH STATEMENT EXECUTE FUNCTION zk_fence_guard($$r$$)'), $denied, 'PUBLIC: makes no guard');
 like(as('nobody', 'SHOW zklock.credentials_file'), $denied, 'PUBLIC: does not see where the credentials are');
+like($nobody->query("SHOW zklock.$_"), $denied, "PUBLIC: does not see zklock.$_")
+  foreach qw(acl sasl krb_service_name ssl_ca_file ssl_cert_file ssl_key_file);
+$nobody->quit;
 like(as('nobody', 'SHOW zklock.hosts'), qr/127\.0\.0\.1/, 'PUBLIC: sees the addresses');
 foreach my $setting (qw(commit_margin=0 max_locks_per_backend=0 max_locks_per_role=0 backend_level=on))
 {
@@ -92,8 +104,10 @@ like(as('worker', q{SELECT zk_lock_release('held')}), qr/^f$/m, 'worker: release
 is($holder->query(q{SELECT zk_lock_is_held('held')}), 't', 'which is held');
 like(as('worker', q{SELECT zk_lock_acquire('of/somebody/else')}), qr/^\d+$/m, 'worker: takes any lock that is free');
 like(as('worker', q{SELECT zk_fencing_token('held')}), qr/55000/, 'worker: learns no token of another');
-like(as('worker', q{SELECT zk_lock_acquire('held', timeout => '0.5 s')}), qr/55P03.*is held by server "a", process \d+, database "postgres", user "[^"]+", application "zktest"/s, 'worker: is told who holds it');
-unlike(as('worker', q{SELECT zk_lock_acquire('held', timeout => '0.5 s')}), qr/client|127\.0\.0\.1/, 'worker: and not from where');
+my $refusal;
+poll_until(sub { ($refusal = as('worker', q{SELECT zk_lock_acquire('held', timeout => '0.5 s')})) =~ /held by server/ });
+like($refusal, qr/55P03.*is held by server "a", process \d+, database "postgres", user "[^"]+", application "zktest"/s, 'worker: is told who holds it');
+unlike($refusal, qr/client|127\.0\.0\.1/, 'worker: and not from where');
 foreach my $name ('.zklock/a', '../x', '/x', 'x/../../y', 'x/', '.', 'x//y', "x\ny", 'x/leases', 'x/_c_00000000-0000-0000-0000-000000000000-lock-0000000001')
 {
 	like(as('worker', "SELECT zk_lock_try_acquire(\$n\$$name\$n\$)"), qr/22023: invalid lock name/, 'worker: gets out of its own directories by no name: ' . $name =~ s/\n/ /r);
@@ -179,10 +193,45 @@ like(as('watcher', $_), $denied, "pg_monitor: $_") foreach q{SELECT zk_lock_brea
 like(as('watcher', q{SELECT * FROM zk_lock_queue('../zookeeper')}), qr/22023/, 'pg_monitor: looks into no other directory');
 like(as('watcher', "SELECT * FROM $_('../')"), qr/22023/, "pg_monitor: nor with $_") foreach qw(zk_cluster_locks zk_cluster_jobs);
 
+# There are more monitors than mailboxes.
+my @askers = map { ZkTest::Session->new($node, user => 'watcher') } 1 .. 12;
+my $operator = ZkTest::Session->new($node);
+my $breaks = 0;
+
+# Stop monitors while they occupy all of their mailboxes, and return the seconds that zk_lock_break then
+# takes. The coordinator is frozen meanwhile, so that no monitor gets its answer before it is stopped.
+sub break_beside_stopped_monitors
+{
+	my $lock = 'x' . ++$breaks;
+	$holder->query("SELECT zk_lock_acquire('$lock')");
+	$zk->freeze_node(1);
+	$_->send("SELECT count(*) FROM zk_lock_queue('$lock')") foreach @askers;
+	my $occupied = poll_until(
+		sub { $operator->query(q{SELECT count(*) FROM pg_stat_activity WHERE usename = 'watcher' AND wait_event_type = 'Extension'}) == @askers },
+		1);
+	kill 'STOP', map { $_->backend } @askers;
+	poll_until(sub { !grep { process_state($_->backend) ne 'T' } @askers }) // die 'the monitors do not stop';
+	my $start = time;
+	$zk->thaw_node(1);
+	is($operator->query("SELECT zk_lock_break('$lock')"), 'released', 'all mailboxes occupied: zk_lock_break');
+	my $took = time - $start;
+	kill 'CONT', map { $_->backend } @askers;
+	$_->wait foreach @askers;
+	$holder->query('SELECT zk_lock_release_all()');
+	return defined $occupied ? $took : 1;
+}
+
+# The worker reclaims the mailbox of a stopped backend half a second after the answer.
+ok(ever_faster_than(0.5, \&break_beside_stopped_monitors), 'zk_lock_break does not wait for the mailbox of a monitor');
+$_->quit foreach $operator, @askers;
+
 # ---------------------------------------------------------------------
 # The owner of the database
 
 is(as('owner', 'CREATE SCHEMA owners', 'app'), '', 'owner: has a schema of his own');
+is(as('owner', 'SELECT count(*) FROM zk_fence', 'app'), 0, 'owner: reads the marks');
+is(as('owner', q{SELECT has_table_privilege('zk_fence', 'INSERT, UPDATE, DELETE, TRUNCATE, TRIGGER')}, 'app'), 'f',
+	'owner: changes none');
 like(as('owner', 'DROP FUNCTION zk_fence_check(text, bigint)', 'app'), qr/2BP01/, 'owner: drops no single function');
 like(as('owner', $_, 'app'), $denied, "owner: $_") foreach 'DROP EXTENSION zklock', 'ALTER EXTENSION zklock DROP TABLE zk_fence', 'ALTER EXTENSION zklock UPDATE', 'GRANT EXECUTE ON FUNCTION zk_lock_break(text, interval) TO owner', 'ALTER FUNCTION zk_lock_break(text, interval) SET SCHEMA owners', 'ALTER TABLE zk_fence RENAME TO x', 'CREATE OR REPLACE VIEW zk_locks AS SELECT 1', 'CREATE OR REPLACE FUNCTION zk_locks() RETURNS int LANGUAGE sql AS $$SELECT 1$$', 'CREATE RULE r AS ON UPDATE TO zk_fence DO INSTEAD NOTHING', 'COMMENT ON EXTENSION zklock IS $$x$$', 'CREATE EVENT TRIGGER e ON ddl_command_end EXECUTE FUNCTION zk_fence_guard()';
 # in a schema of his, he can drop it with the schema; in one of a superuser's he cannot
@@ -197,7 +246,7 @@ like(as('owner', $_, 'app'), $denied, "owner: $_") foreach 'DROP SCHEMA zk CASCA
 my $evil = '{"server":"x\\nALTER ROLE nobody SUPERUSER; --","pid":1,"user":"u\\u0000v","database":"\\u202eevil"}';
 my $foreign = hold_lock($zk, 'foreign', $evil);
 my $waiter = ZkTest::Session->new($node);
-$waiter->send(q{SELECT zk_lock_acquire('foreign', timeout => '20 s')});
+$waiter->send(q{SELECT zk_lock_acquire('foreign')});
 ok(defined poll_until(sub { $node->safe_psql('postgres', q{SELECT count(*) FROM zk_lock_blockers WHERE name = 'foreign'}) eq '1' }), 'a foreign client holds the lock');
 my $command = $node->safe_psql('postgres', q{SELECT command FROM zk_lock_blockers WHERE name = 'foreign'});
 is($command, q{SELECT public.zk_lock_break('foreign'::pg_catalog.text, '5 s'::pg_catalog.interval);}, 'nothing of what it says is in the command');

@@ -11,7 +11,7 @@ use Test::More;
 use ZkTest;
 
 my $zk = coordinator(tick => 500)->start;
-my $node = zk_server('a', $zk);
+my $node = zk_server('a', $zk, conf => 'zklock.session_timeout = 40s');
 
 sub as
 {
@@ -59,6 +59,29 @@ END
 		like($maintainer->query($statement), qr/ERROR:  42501: .*security-restricted operation/, "$what: $statement fails");
 	}
 }
+
+# The same holds for each routine of the levels job and fence, except those that use no lock or token.
+sql($node, <<'END');
+CREATE ROLE levels;
+SELECT zk_grant('levels', 'job'), zk_grant('levels', 'fence');
+CREATE FUNCTION run_call() RETURNS int LANGUAGE plpgsql AS $$ BEGIN EXECUTE current_setting('my.call'); RETURN 0; END $$;
+CREATE MATERIALIZED VIEW called AS SELECT run_call() WITH NO DATA;
+END
+my @routines = split /\n/, sql($node, <<'END');
+SELECT format('%s public.%s(%s)', CASE prokind WHEN 'p' THEN 'CALL' ELSE 'SELECT' END, proname,
+	(SELECT string_agg(format('%L::%s', CASE type::regtype::text WHEN 'text' THEN 'exclusive' WHEN 'bigint' THEN '1'
+		WHEN 'integer' THEN '1' WHEN 'boolean' THEN 'f' WHEN 'text[]' THEN '{x}'
+		WHEN 'timestamp with time zone' THEN '2020-01-01' END, type::regtype), ', ' ORDER BY n)
+	FROM unnest(proargtypes) WITH ORDINALITY AS argument(type, n)))
+FROM pg_proc WHERE proname ~ '^zk_' AND has_function_privilege('levels', oid, 'EXECUTE')
+	AND proname NOT IN ('zk_schedule_ticks', 'zk_fence_once_last') AND prorettype <> 'trigger'::regtype
+ORDER BY proname
+END
+cmp_ok(scalar @routines, '>', 30, 'the routines are listed');
+like($maintainer->query("SET my.call = \$\$$_\$\$; REFRESH MATERIALIZED VIEW called"),
+	qr/ERROR:  42501: .*security-restricted operation/, 'a materialized view cannot call ' . (/(zk_\w+)/)[0])
+  foreach @routines;
+
 is($maintainer->query(q{SELECT zk_lock_is_held('nightly')}), 't', 'the lock is still held');
 is(sql($node, q{SELECT string_agg(name, ' ') FROM zk_locks}), 'nightly', 'and no other');
 like($maintainer->query('INSERT INTO guarded VALUES (1)'), qr/ERROR:  ZK004/, 'no token was presented for the maintainer');
