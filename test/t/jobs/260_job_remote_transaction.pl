@@ -12,7 +12,7 @@ use ZkJobs qw(start_ledger link_ledger call_job wait_for_waiter);
 use ZkTest;
 
 my $zk = coordinator(tick => 500)->start;
-my $node = zk_server('a', $zk);
+my $node = zk_server('a', $zk, conf => 'zklock.session_timeout = 40s');
 my $ledger = start_ledger(<<'END');
 CREATE TABLE entry (job text);
 CREATE VIEW hangup AS SELECT pg_terminate_backend(pg_backend_pid()) AS gone FROM pg_sleep(0);

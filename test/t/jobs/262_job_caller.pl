@@ -11,7 +11,7 @@ use ZkJobs qw(start_ledger link_ledger call_job);
 use ZkTest;
 
 my $zk = coordinator(tick => 500)->start;
-my $node = zk_server('a', $zk);
+my $node = zk_server('a', $zk, conf => 'zklock.session_timeout = 40s');
 my $ledger = start_ledger('CREATE TABLE entry (n int)');
 sql($node, <<'END');
 CREATE EXTENSION postgres_fdw VERSION '1.0';
@@ -20,6 +20,18 @@ SELECT zk_grant('tenant', 'job');
 GRANT CREATE ON SCHEMA public TO tenant;
 CREATE TABLE seen (who name);
 GRANT INSERT ON seen TO tenant;
+CREATE ROLE reader;
+CREATE PROCEDURE fail_in_loop() LANGUAGE plpgsql AS $$
+DECLARE
+	n int;
+BEGIN
+	SET ROLE reader;
+	COMMIT;
+	RESET ROLE;
+	FOR n IN SELECT generate_series(1, 100) LOOP
+		PERFORM 1 / (n - n);
+	END LOOP;
+END $$;
 END
 link_ledger($node, $ledger);
 my $session = ZkTest::Session->new($node);
@@ -39,6 +51,28 @@ is($session->query('SELECT count(*) FROM seen'), '0', 'the command has not run')
 is(in_block("SET ROLE tenant; $call; RESET ROLE"), '', 'SET ROLE is allowed');
 is($session->query('TABLE seen'), 'tenant', 'and the command runs as that role');
 
+# A role that the command sets ends with its tick.
+my $superuser = sql($node, 'SELECT current_user');
+my $who = 'SELECT session_user, current_user';
+is($session->query('SET ROLE tenant; ' . call_job('restored', 'SET ROLE reader', q{max_delay => '1 day'}) . " \\gset\n$who; RESET ROLE"), "$superuser|tenant",
+	'the restored role is that of the call, not that of the session');
+foreach my $command ('SET ROLE reader; SELECT 1 / 0', 'SET ROLE reader; COMMIT; SELECT 1 / 0', 'SET SESSION AUTHORIZATION reader; COMMIT; SELECT 1 / 0', 'CALL fail_in_loop()')
+{
+	my $call = call_job('failing', $command);
+	my $nested = 'DO $outer$ DECLARE o text; t timestamptz; n int; BEGIN FOR n IN VALUES (1), (2) LOOP '
+	  . call_job('failing', $command, 'outcome => o', 'tick => t') . '; END LOOP; END $outer$';
+	foreach my $sql ($call, $nested)
+	{
+		like($session->query($sql), qr/\A(?!.*WARNING).*ERROR:  22012/s, "the error is reported: $command");
+		is($session->query($who), "$superuser|$superuser", 'and the role is restored');
+	}
+}
+$session->send(call_job('broken', 'SET ROLE reader; COMMIT; SELECT pg_sleep(3600)'));
+$node->poll_query_until('postgres', q{SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'}) or die 'the job does not sleep';
+sql($node, q{SELECT zk_lock_break('broken')});
+like($session->wait, qr/ERROR:  ZK001/, 'a lost lock is still reported as such');
+is($session->query($who), "$superuser|$superuser", 'and the role is restored');
+
 sub plant
 {
 	my (@signatures) = @_;
@@ -53,7 +87,6 @@ plant('postgres_fdw_get_connections(OUT server_name text) RETURNS SETOF text');
 like($session->query($job), $outdated, 'a function of the same name is not called');
 
 # A connection through a second user mapping makes the job disconnect first.
-my $superuser = sql($node, 'SELECT current_user');
 sql($node, <<"END");
 DROP FUNCTION postgres_fdw_get_connections;
 ALTER EXTENSION postgres_fdw UPDATE;

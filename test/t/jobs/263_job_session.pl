@@ -16,19 +16,6 @@ my $ledger = start_ledger('CREATE TABLE entry (n int)');
 link_ledger($node, $ledger);
 sql($node, <<'END');
 CREATE ROLE reader;
-CREATE ROLE tenant;
-SELECT zk_grant('tenant', 'job');
-CREATE PROCEDURE fail_in_loop() LANGUAGE plpgsql AS $$
-DECLARE
-	n int;
-BEGIN
-	SET ROLE reader;
-	COMMIT;
-	RESET ROLE;
-	FOR n IN SELECT generate_series(1, 100) LOOP
-		PERFORM 1 / (n - n);
-	END LOOP;
-END $$;
 CREATE FUNCTION nap() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(3600); RETURN NULL; END';
 CREATE TABLE slow_commit (n int);
 CREATE CONSTRAINT TRIGGER nap AFTER INSERT ON slow_commit INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION nap();
@@ -71,25 +58,6 @@ foreach my $mode (sort keys %modes)
 }
 
 my $session = ZkTest::Session->new($node);
-my $who = 'SELECT session_user, current_user';
-is($session->query('SET ROLE tenant; ' . call_job('role', 'SET ROLE reader', $catch_up) . " \\gset\n$who; RESET ROLE"), "$superuser|tenant",
-	'the restored role is that of the call, not that of the session');
-foreach my $command ('SET ROLE reader; SELECT 1 / 0', 'SET ROLE reader; COMMIT; SELECT 1 / 0', 'SET SESSION AUTHORIZATION reader; COMMIT; SELECT 1 / 0', 'CALL fail_in_loop()')
-{
-	my $call = call_job('failing', $command);
-	my $nested = 'DO $outer$ DECLARE o text; t timestamptz; n int; BEGIN FOR n IN VALUES (1), (2) LOOP '
-	  . call_job('failing', $command, 'outcome => o', 'tick => t') . '; END LOOP; END $outer$';
-	foreach my $sql ($call, $nested)
-	{
-		like($session->query($sql), qr/\A(?!.*WARNING).*ERROR:  22012/s, "the error is reported: $command");
-		is($session->query($who), "$superuser|$superuser", 'and the role is restored');
-	}
-}
-$session->send(call_job('broken', 'SET ROLE reader; COMMIT; SELECT pg_sleep(3600)'));
-$node->poll_query_until('postgres', q{SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'}) or die 'the job does not sleep';
-sql($node, q{SELECT zk_lock_break('broken')});
-like($session->wait, qr/ERROR:  ZK001/, 'a lost lock is still reported as such');
-is($session->query($who), "$superuser|$superuser", 'and the role is restored');
 
 # statement_timeout
 my $timeout = qr/ERROR:  57014: canceling statement due to statement timeout/;
