@@ -37,9 +37,9 @@ like(batch('move', where => 'CASE id WHEN 1 THEN true ELSE pg_sleep(2.1) IS NULL
 run('live', 'ALTER ROLE batch RESET statement_timeout');
 
 # Keepalives at the source alone could leave a listing waiting, because it has no time limit. Beside a short
-# tcp_user_timeout, they would end a chunk after one lost probe.
+# tcp_user_timeout, one lost probe would end a chunk, so none is sent within its time limit.
 run('live', "ALTER ROLE batch SET tcp_keepalives_$_") foreach 'idle = 7200', 'interval = 75', 'count = 9';
-foreach my $case ([ 0, 10 ], [ '10s', 7200 ], [ '100s', 10 ])
+foreach my $case ([ 0, 10 ], [ '10s', 60 ], [ '100s', 10 ])
 {
 	my ($user_timeout, $in_chunk) = @$case;
 	run('live', "ALTER ROLE batch SET tcp_user_timeout = '$user_timeout'");
