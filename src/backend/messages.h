@@ -28,7 +28,7 @@ extern void zkl_copy_as_utf8(char *to, size_t size, const char *from);
 /* The time of day in UTC, so that servers in different zones can be compared. */
 extern void zkl_format_now(char *buf, size_t size);
 
-/* Returns "message: reason" in one line. libpq's reasons can have several. */
+/* Appends libpq's reason for a failed connection, in one line. Omits one that may have a password. */
 extern char *zkl_with_reason(const char *message, const char *reason);
 
 /* In an ereport(): what to do when the coordinator denies access. */

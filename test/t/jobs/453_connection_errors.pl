@@ -63,5 +63,18 @@ foreach my $command (
 	like($shown, qr/\A(?!.*hidden).*08001: could not establish connection/s, 'monitors do not see the password');
 }
 
+sql($node, 'ALTER USER MAPPING FOR CURRENT_USER SERVER closed OPTIONS (DROP user)');
+foreach my $string ('postgresql://user:hidden@localhost', 'password = hidden')
+{
+	sql($node, "ALTER SERVER closed OPTIONS (ADD dbname '$string')");
+	foreach my $command ('SELECT FROM closed', q{CALL zk_batch_purge('item', 'true', source => 'closed')})
+	{
+		my ($error, $shown) = errors_of('retry', $command);
+		like($error, qr/DETAIL: .*hidden/, "a connection string as the database: $command");
+		like($shown, qr/\A(?!.*hidden).*08001: /s, 'monitors do not see its password');
+	}
+	sql($node, 'ALTER SERVER closed OPTIONS (DROP dbname)');
+}
+
 $_->stop foreach $node, $ledger;
 done_testing();
