@@ -317,9 +317,16 @@ test_time_limits(void)
 	zkl_entries_tick(now + hour);
 	CHECK(flags_of(0) & ZKL_FLAG_BROKEN, "a lock ends at its time limit");
 	CHECK_INT(flags_of(1), 0, "one with a later limit stays");
+	set_flag(1, ZKL_FLAG_COMMITTING);
 	zkl_entries_tick(now + 2 * hour);
 	CHECK(flags_of(1) & ZKL_FLAG_BROKEN, "the later limit is enforced too");
 	turn();
+	turn();
+	CHECK_INT(zkl_worker.requests[1].state, REQUEST_MADE, "a time limit waits for a commit that is past its check");
+	pg_atomic_fetch_and_u32(&zkl_shared->entries[1].flags, ~ZKL_FLAG_COMMITTING);
+	turn();
+	turn();
+	CHECK_INT(zkl_worker.requests[1].state, REQUEST_NONE, "and frees the lock after it");
 }
 
 static void

@@ -63,6 +63,7 @@ like($other->query(call_job($_->[0], $_->[1])), qr/\Adone/, "a commit that does 
 
 foreach my $case (
 	[ 'cancel', work('cancel') ],
+	(map { [ "cancel $_", "SET LOCAL synchronous_commit = $_; " . work("cancel $_") ] } qw(remote_write remote_apply)),
 	[ 'statement', work('statement') . '; COMMIT; SELECT 1' ],
 	[ 'procedure', q{CALL add_and_commit('procedure')} ],
 	[ 'then local', work('then local') . '; COMMIT; SET LOCAL synchronous_commit = local; ' . work('second') ])
