@@ -10,6 +10,7 @@ use Test::More;
 use PostgreSQL::Test::Utils;
 use ZkMatrix;
 use ZkTest;
+use ZkTimes qw(watch_until);
 
 my $zk = coordinator(tick => 500, proxy => 1)->start;
 my $conf = "zklock.session_timeout = 4s\nmax_connections = 100\nmax_prepared_transactions = 2\nmax_parallel_workers_per_gather = 2\nrestart_after_crash = on";
@@ -87,7 +88,10 @@ fault('worker killed', 'crash', cause => sub { kill 'KILL', worker_of($node_a) }
 fault('node deleted', 'event',
 	cause => sub {
 		my ($s) = @_;
-		lose($zk, $_->{lock}) foreach values %{ $s->{run} };
+
+		# The first holders end while the others lose their locks, so a pause counts here too.
+		my @locks = map { $_->{lock} } values %{ $s->{run} };
+		watch_until(sub { lose($zk, shift @locks); !@locks });
 	});
 
 # The other client takes the session's connection first. A worker that reconnected before the session is
