@@ -78,11 +78,13 @@ END
 	return $self;
 }
 
-# Build the sources in a directory, and install the result.
+# Build the sources in a directory, and install the result. Tests that share the directory take turns.
 sub install_from
 {
 	my ($self, $sources) = @_;
 	shell(<<'END', $self->{pg_config}, $sources);
+exec 9<"$2"
+flock 9
 make -s -j2 -C "$2" with_llvm=no COPT= PG_CONFIG="${PGCONFIG:-pg_config}"
 make -s -C "$2" with_llvm=no COPT= PG_CONFIG="$1" install
 END
