@@ -64,7 +64,7 @@ foreach my $command (
 }
 
 sql($node, 'ALTER USER MAPPING FOR CURRENT_USER SERVER closed OPTIONS (DROP user)');
-foreach my $string ('postgresql://user:hidden@localhost', 'password = hidden')
+foreach my $string ('postgresql://user:hidden@localhost', 'password = hidden', 'UID=user;PWD=hidden')
 {
 	sql($node, "ALTER SERVER closed OPTIONS (ADD dbname '$string')");
 	foreach my $command ('SELECT FROM closed', q{CALL zk_batch_purge('item', 'true', source => 'closed')})
@@ -75,6 +75,10 @@ foreach my $string ('postgresql://user:hidden@localhost', 'password = hidden')
 	}
 	sql($node, 'ALTER SERVER closed OPTIONS (DROP dbname)');
 }
+
+sql($node, q{ALTER SERVER closed OPTIONS (ADD options 'work_mem=4MB')});
+like((errors_of('retry', 'SELECT FROM closed'))[1], qr/\A.*08001: .*invalid command-line argument/,
+	'a reason with a harmless equals sign is kept');
 
 $_->stop foreach $node, $ledger;
 done_testing();
