@@ -113,8 +113,15 @@ $misrouted->query($_) foreach q{INSERT INTO guarded VALUES ('misrouted')}, 'COMM
 is(sql($primary, 'SELECT count(*) FROM guarded'), 0, 'a guarded table takes no row from that transaction');
 $misrouted->quit;
 
+# With the health check that the example suggests, Pgpool-II follows a failover.
+my $checking = start_pgpool(slurp_file('doc/examples/pgpool.conf') =~ /^#(health_check_\w+) = '?(\w+)/mg);
+$primary->stop;
+$standby->promote;
+my @write = ('psql', '-XAtq', '-d', $checking->connstr('postgres') . ' connect_timeout=10',
+	'-c', q{INSERT INTO work SELECT 'promoted' FROM zk_xact_lock_acquire('job') RETURNING what});
+ok(defined poll_until(sub { (run_command(\@write))[0] eq 'promoted' }), 'a client locks and writes after a failover');
+
 close $keeper_pipe;
 waitpid $keeper, 0;
 $standby->stop;
-$primary->stop;
 done_testing();
