@@ -62,8 +62,11 @@ foreach my $name (sort keys %alerts)
 	my ($page, $anchor) = $alerts{$name} =~ m{description: .* See (doc/[\w-]+\.md)#([\w-]+)\."};
 	ok($page && has_anchor("$root/$page", $anchor), "$name names a section that exists");
 }
+my @examples = sort map { s{.*/}{}r } grep { -f } glob "$root/doc/examples/*";
 my @listed = slurp_file("$root/doc/examples/README.md") =~ /\]\(([^)]*)\)/g;
-is_deeply([ sort @listed ], [ sort grep { $_ ne 'README.md' } map { s{.*/}{}r } grep { -f } glob "$root/doc/examples/*" ],
-	'the index lists each example once');
+is_deeply([ sort @listed ], [ grep { $_ ne 'README.md' } @examples ], 'the index lists each example once');
+my %linked = map { ($_ => 1) } map { slurp_file($_) =~ m{\]\((?:\.\./)?examples/([^)]+)\)}g }
+  glob "$root/doc/*.md $root/doc/internals/*.md";
+is_deeply([ sort keys %linked ], \@examples, 'a page links to each example');
 is(system("$root/doc/pictures --check >/dev/null"), 0, 'the pictures match the output of doc/pictures');
 done_testing();

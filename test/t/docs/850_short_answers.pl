@@ -1,21 +1,14 @@
 # The timed wait, the query for a taken lock and the hashed name of doc/applications.md work as described.
-# A page of the manual links to each file of doc/examples.
 #
 # Either coordinator will do.
 
 use strict;
 use warnings;
 
-use File::Basename qw(basename);
 use PostgreSQL::Test::Utils;
 use Test::More;
 use ZkManual qw(named_blocks);
 use ZkTest;
-
-my %linked = map { ($_ => 1) } map { slurp_file($_) =~ m{\]\((?:\.\./)?examples/([^)]+)\)}g }
-  glob 'doc/*.md doc/internals/*.md';
-my @files = map { basename($_) } grep { -f } glob 'doc/examples/*';
-is_deeply([ sort keys %linked ], [ sort @files ], 'a page links to each example');
 
 my %block = named_blocks('doc/applications.md');
 my $zk = coordinator(tick => 2000)->start;
