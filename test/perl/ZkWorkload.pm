@@ -35,6 +35,9 @@ use ZkTest;
 # The seconds between the ticks of each job. A tick of zklock-run includes the grace period.
 my %period = (local => 4, target => 4, shell => 10);
 
+# A call that has completed a tick reports a later error as this WARNING. It is judged like that error.
+my $stopped_call = qr/\w+: job "[^"]*" has completed tick [^,]*, but cannot continue/;
+
 my $workloads = 0;
 
 # start(servers => [...], ledger => $node, idle => 0 or 1): returns when the long holders have their locks.
@@ -128,7 +131,7 @@ sub outage
 #	errors			other errors, except those of the next line
 #	tries, calls	the tries and the calls of jobs that have failed as outage() permits
 #	repeated, missed	ticks
-#	warnings		in the servers' logs
+#	warnings		in the servers' logs, except those that count as a call's error
 #	wait			the longest time, in seconds, that a request waited for a lock that nobody held
 #	faults			a line for each event in these counts, except in tries and calls
 sub finish
@@ -160,7 +163,9 @@ sub finish
 	}
 	foreach my $server (@{ $self->{servers} })
 	{
-		$self->_fault(warnings => $server->name . ": $_") foreach log_since($server, $self->{log_start}{ $server->name }) =~ /WARNING:  (.*)/g;
+		my @warnings = log_since($server, $self->{log_start}{ $server->name }) =~ /WARNING:  (.*)/g;
+		my %is_judged = map { ($_->{error} => 1) } grep { $_->{error} } @events;
+		$self->_fault(warnings => $server->name . ": $_") foreach grep { !$is_judged{$_} } @warnings;
 	}
 	return $self->{result};
 }
@@ -232,7 +237,7 @@ sub _append
 sub _record
 {
 	my ($self, $server, $kind, $from, $output) = @_;
-	my ($error) = $output =~ /(?:ERROR:  |FATAL:  |error: )(.*)/ or return 1;
+	my ($error) = $output =~ /(?:ERROR:  |FATAL:  |error: |WARNING:  (?=$stopped_call))(.*)/ or return 1;
 	$self->_append({ server => $server->name, kind => $kind, from => $from, to => time, error => $error });
 	return 0;
 }
