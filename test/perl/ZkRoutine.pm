@@ -24,7 +24,7 @@ use ZkProcess qw(poll);
 use ZkTest;
 use ZkWorkload;
 
-my ($zk, $ledger, @servers, %observer, $timeout, $workload, @listed);
+my ($zk, $ledger, @servers, %observer, $timeout, $workload, @listed, $is_distant);
 
 # The fields of a scenario:
 #
@@ -134,6 +134,7 @@ sub run
 sub repair
 {
 	$zk->proxy(undef, @$_) foreach ['pass'], [ 'delay', 0 ];
+	$is_distant = 0;
 	if (@listed > $zk->{nodes})
 	{
 		list_nodes($zk->all);
@@ -234,7 +235,11 @@ sub reload
 }
 
 # A round trip to any node takes 150 ms.
-sub move_away { return $zk->proxy(undef, 'delay', 75); }
+sub move_away
+{
+	$is_distant = 1;
+	return $zk->proxy(undef, 'delay', 75);
+}
 
 # Reset all connections, and try a lock as soon as a server says that it is connected again. The outage ends then.
 # ZooKeeper's library sometimes drops the new connection, because it gets a reply to a request of the old one.
@@ -314,8 +319,20 @@ sub freeze
 sub stop
 {
 	my ($node) = @_;
+	my $leads = $node == $zk->leader;
+
+	# A try waits while its server moves to a new etcd lease ("Load and limits" in etcd.md). It then takes five
+	# round trips, which is nearly its limit if the nodes are distant. So their outage includes that move.
+	my @moving = $leads && $is_distant && on_etcd() ? @servers : ();
+	my %moves = map { ($_->name => session_value($_, 'lease_replacements')) } @moving;
 	$zk->usage;
-	return with_outage($node == $zk->leader ? \@servers : users_of($node), sub { $zk->stop_node($node); $zk->wait_for_quorum });
+	return with_outage(
+		$leads ? \@servers : users_of($node),
+		sub {
+			$zk->stop_node($node);
+			$zk->wait_for_quorum;
+			await_session($_, "lease_replacements > $moves{ $_->name }") foreach @moving;
+		});
 }
 
 sub restart
