@@ -23,6 +23,8 @@ my $node = zk_server('a', $etcd, conf => "zklock.session_timeout = 40s\nzklock.c
 my $third = $etcd->hosts(3) =~ s{.*/}{}r;
 my $client = ZkTest::Session->new($node);
 my $token = $client->query(q{SELECT zk_lock_acquire('held')});
+$node->wait_for_log(qr/etcd does not show its status|zklock: etcd [\d.]+ at /);
+my $hides_status = log_since($node, 0) =~ /etcd does not show its status/;
 
 sub await_session
 {
@@ -36,6 +38,12 @@ sub raise_alarm
 {
 	my $member = $etcd->status(1)->{header}{member_id};
 	$etcd->v3_ok('maintenance/alarm', { action => 'ACTIVATE', memberID => $member, alarm => 'NOSPACE' });
+
+	# If etcd hides its status, the worker notices the alarm at its first write on a new connection.
+	if ($hides_status)
+	{
+		$etcd->proxy($_, 'cut') foreach $etcd->all;
+	}
 	answer_becomes($client, q{SELECT zk_xact_lock_acquire('refused')}, qr/space exceeded/, 'the alarm refuses requests');
 	return await_session(q{trouble ~ 'space exceeded|NOSPACE'});
 }
