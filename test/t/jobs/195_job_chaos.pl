@@ -223,7 +223,7 @@ foreach my $kind ('', @stored ? 'stored-' : ())
 if (grep { /once/ && $audit{$_}{repeated} } keys %audit)
 {
 	diag $observer->query(q{SELECT job, tick, array_agg(server) FROM entry WHERE job ~ 'once' GROUP BY 1, 2 HAVING count(*) > 1});
-	diag $_->name, ":\n", log_since($_, 0) =~ /^.*(?:diverged|lost acknowledged writes).*\n/mg foreach @servers;
+	diag $_->name, ":\n", log_since($_, 0) =~ /^.*(?:LOG|WARNING): .*(?:diverged|lost acknowledged writes).*\n/mg foreach @servers;
 }
 cmp_ok($audit{unprotected}{repeated}, '>', 0, 'without the lock and the fence, the check finds repeated ticks');
 is($observer->query("SELECT count(*) FROM entry WHERE mod(extract(epoch FROM tick)::numeric - $first, 2) <> 0"), 0, 'every row has a tick of the schedule');
