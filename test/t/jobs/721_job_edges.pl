@@ -97,6 +97,24 @@ foreach my $case (@faults)
 	unlike($answer, qr/ERROR|leak|snapshot/, "$name: it leaves nothing behind");
 	is(runs($name) . $runner->query("SELECT zk_lock_is_held('$name')"), '1f', "$name: one tick has run");
 }
+
+# A cancel remains an error. A session locks zk_fence when the first tick commits, so the call waits
+# before its second attempt.
+my $blocker = ZkTest::Session->new($ledger);
+$s->query(register('canceled', 'target'));
+$gate->query('SELECT pg_advisory_lock(1)');
+$runner->send(due('canceled', 'target', 'CALL gate()'));
+wait_for_waiter($far);
+$blocker->send('BEGIN; LOCK zk_fence');
+wait_for_waiter($ledger);
+$gate->query('SELECT pg_advisory_unlock(1)');
+$blocker->wait;
+wait_for_waiter($ledger);
+$gate->query('SELECT pg_cancel_backend(' . $runner->backend . ')');
+like($runner->wait, qr/ERROR:  57014.*that has completed tick \Q$t0/s, 'a cancel between two ticks fails the call');
+$blocker->query('ROLLBACK');
+is(runs('canceled'), 1, 'the completed tick stays');
+
 $s->query(register('second fails', 'retry'));
 like($s->query(due('second fails', 'retry', "SELECT 1 / (\$1 = '$t0')::int")), qr/ERROR:  22012.*call of job "second fails" that has completed tick \Q$t0/s,
 	'the error of a later attempt names the completed tick');
