@@ -15,7 +15,7 @@ use Test::More ();
 use ZkTarget qw(start_plain_server install_target);
 use ZkTest;
 
-our @EXPORT_OK = qw(start_ledger link_ledger hourly call_job wait_for_waiter);
+our @EXPORT_OK = qw(start_ledger link_ledger hourly call_job stopped_call wait_for_waiter);
 
 # start_ledger($sql, $conf): a server that has the extension but does not preload it.
 # With ZKLOCK_PLAIN_TARGET=1, an ordinary role runs sql/zklock-target.sql there instead.
@@ -64,6 +64,9 @@ sub call_job
 	my ($name, $command, @more) = @_;
 	return 'CALL zk_job_run(' . join(', ', "'$name'", "\$command\$$command\$command\$", hourly(), @more) . ')';
 }
+
+# A call that has completed a tick reports a later error as a WARNING. Returns the pattern of its code and text.
+sub stopped_call { return qr/\w+: job "[^"]*" has completed tick [^,]*, but cannot continue/; }
 
 # Waits until $count backends of the server, or one, wait for a lock of PostgreSQL.
 sub wait_for_waiter

@@ -28,6 +28,7 @@ use List::Util qw(any max);
 use POSIX ();
 use PostgreSQL::Test::Utils qw(append_to_file);
 use Time::HiRes qw(sleep time);
+use ZkJobs qw(stopped_call);
 use ZkProcess qw(poll read_file write_file);
 use ZkRun;
 use ZkTest;
@@ -35,8 +36,8 @@ use ZkTest;
 # The seconds between the ticks of each job. A tick of zklock-run includes the grace period.
 my %period = (local => 4, target => 4, shell => 10);
 
-# A call that has completed a tick reports a later error as this WARNING. It is judged like that error.
-my $stopped_call = qr/\w+: job "[^"]*" has completed tick [^,]*, but cannot continue/;
+# This WARNING is judged like the error that it reports.
+my $stopped_call = stopped_call();
 
 my $workloads = 0;
 
@@ -161,10 +162,10 @@ sub finish
 		$self->_fault(missed => "job $job") foreach 1 .. $count->{missed};
 		$self->_fault($job =~ /^target/ ? 'unsafe' : 'repeated', "job $job ran a tick again") foreach 1 .. $count->{repeated};
 	}
+	my %is_judged = map { ($_->{error} => 1) } grep { $_->{error} } @events;
 	foreach my $server (@{ $self->{servers} })
 	{
 		my @warnings = log_since($server, $self->{log_start}{ $server->name }) =~ /WARNING:  (.*)/g;
-		my %is_judged = map { ($_->{error} => 1) } grep { $_->{error} } @events;
 		$self->_fault(warnings => $server->name . ": $_") foreach grep { !$is_judged{$_} } @warnings;
 	}
 	return $self->{result};

@@ -16,7 +16,7 @@ use POSIX qw(strftime);
 use Test::More;
 use Time::HiRes qw(time sleep);
 use ZkFaults;
-use ZkJobs qw(start_ledger link_ledger);
+use ZkJobs qw(start_ledger link_ledger stopped_call);
 use ZkTest;
 
 plan skip_all => 'an instrumented server has its own preloaded library' unless ZkTest::Clock->possible;
@@ -112,7 +112,8 @@ sub read_answer
 {
 	my ($client, $answer) = @_;
 	# After a completed tick, a call reports an error as a WARNING. The same codes are permitted.
-	$answer =~ s/WARNING:(?=  \w+: job "[^"]*" has completed tick [^,]*, but cannot continue)/ERROR:/g;
+	my $stopped_call = stopped_call();
+	$answer =~ s/WARNING:(?=  $stopped_call)/ERROR:/g;
 	my @errors = $answer =~ /ERROR:  (\w{5})/g;
 	$count{"error $_"}++ foreach @errors;
 	$count{$1}++ if $answer =~ /^(done|busy|not due|paused)\|/m;
