@@ -181,10 +181,14 @@ else
 		"$_: an ACL hides the queue")
 	  foreach qw(zk_lock_queue zk_lock_break);
 
-	my ($contender) = contenders($zk, 'many/flat/2');
-	$zk->zkcli_sh('setAcl', lock_directory('many/flat/2') . "/$contender", 'world:anyone:cda');
-	like(counts(q{zk_cluster_locks('many/')}), qr{WARNING:  42501: ZooKeeper denies access to "many/flat/2".*^398\|398\z}ms,
+	# The contender is another client's, because a zklock server gives up a node that it may not read.
+	$zk->create(lock_directory('many/other'));
+	my $hidden = hold_lock($zk, 'many/other', '192.0.2.1');
+	like(counts(q{zk_cluster_locks('many/')}), qr/^400\|400\z/m, 'a readable contender is listed');
+	$zk->zkcli_sh('setAcl', $hidden->{path}, 'world:anyone:cda');
+	like(counts(q{zk_cluster_locks('many/')}), qr{WARNING:  42501: ZooKeeper denies access to "many/other".*^399\|399\z}ms,
 		'an ACL hides a contender, with a warning');
+	$hidden->release;
 
 	$zk->zkcli_sh('setAcl', ROOT, 'world:anyone:cda');
 	like(counts('zk_cluster_locks()'), qr/ERROR:  42501: ZooKeeper rejected a request to list ""\nDETAIL: .*\nHINT: /, 'an ACL hides the root');
