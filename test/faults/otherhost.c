@@ -4,7 +4,8 @@
  *	  Imitate, for zklock-run, what only root can set up. Use it with LD_PRELOAD.
  *
  * OTHER_HOSTNAME is the result of gethostname(). With OTHER_USER, kill() fails with EPERM for a
- * single process, as it does for a process of another user.
+ * single process, as it does for a process of another user. With STOP_AT_EXIT, the watchdog stops
+ * itself that many times before it exits, as a debugger can make it do.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -14,6 +15,8 @@
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
+#include <sys/prctl.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
@@ -44,4 +47,18 @@ kill(pid_t pid, int sig)
 		return -1;
 	}
 	return (int) syscall(SYS_kill, pid, sig);
+}
+
+void
+_exit(int status)
+{
+	const char *stops = getenv("STOP_AT_EXIT");
+	char		name[16] = "";
+
+	prctl(PR_GET_NAME, name);
+	if (stops != NULL && strcmp(name, "zklock-watchdog") == 0)
+		for (long left = strtol(stops, NULL, 10); left > 0; left--)
+			(void) raise(SIGSTOP);
+	for (;;)
+		syscall(SYS_exit_group, status);
 }

@@ -221,12 +221,30 @@ ends(run(qw(-d other), @$_, qw(shared -- true)), 69, qr/already holds lock/, "a 
 SKIP:
 {
 	my @container = qw(unshare --user --map-current-user --pid --fork --kill-child);
-	skip 'this user cannot create a process namespace', 2 if system("@container true 2>/dev/null") != 0;
+	skip 'this user cannot create a process namespace', 6 if system("@container true 2>/dev/null") != 0;
 	my $init = run({ prepare => sub { exec @container, qw(zklock-run -g 1min init -- echo ran) } });
 	$init->await(stderr => qr/acquired/);
 	kill 'TERM', -$init->pid;
 	is($init->status, 143, 'as process 1 of a container, SIGTERM ends the wait');
 	is($init->stdout, '', 'the command has not run');
+
+	# This process 1 starts a run. Then it prints the run's status, and whether it has inherited a process.
+	my @parent = (@container, '--mount-proc', $^X, '-MPOSIX', '-e',
+		'system @ARGV; print $? >> 8, waitpid(-1, WNOHANG) < 0 ? " alone" : " orphan"');
+	my %ends = (
+		'a run leaves no process' => [ 'true', '0 alone' ],
+		'nor after the death of its watchdog' => [ 'sleep 600 & kill -KILL $PPID; wait', '70 alone' ],
+		'nor if its watchdog is stopped before it exits' => [ 'true', '0 alone', ZkRun::imitate(STOP_AT_EXIT => 1) ],
+		'a run ends although its watchdog never exits' =>
+		  [ 'true', '0 orphan', ZkRun::imitate(STOP_AT_EXIT => 1_000_000) ]);
+	my %parents;
+	foreach my $what (keys %ends)
+	{
+		my ($script, undef, %options) = @{ $ends{$what} };
+		my @arguments = ('-g', '4s', $what, '--', 'sh', '-c', $script);
+		$parents{$what} = run({ %options, prepare => sub { exec @parent, 'zklock-run', @arguments } });
+	}
+	is($parents{$_}->status . ' ' . $parents{$_}->stdout, "0 $ends{$_}[1]", $_) foreach sort keys %ends;
 }
 
 $zk->proxy(1, 'freeze');
