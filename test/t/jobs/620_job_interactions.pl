@@ -7,6 +7,7 @@ use warnings;
 use Test::More;
 use ZkJobs qw(start_ledger link_ledger call_job);
 use ZkSchedules qw(job_server tick schedule_hourly run_due job job_becomes answer record_path);
+use ZkTarget qw(create_database install_target);
 use ZkTest;
 
 my $zk = coordinator(tick => 2000)->start;
@@ -143,6 +144,36 @@ foreach my $case ([ stored => due('stored', 'target') ], [ plain => call_job('pl
 	is($s->query($call) . runs($name), 'not due|3|3', "$name: the remedy ends the refusal");
 	answer($ledger, "SELECT zk_fence_once_reset('$name')");
 	like($s->query($call) . runs($name), qr/WARNING: .* lacks .*^done\|\Q$t2\E3\|6\z/ms, "$name: after a reset, the ticks run again");
+}
+
+# A managed target has its functions in a schema outside search_path. Its foreign server is not updatable.
+sql($ledger, 'DO $$ BEGIN CREATE ROLE owner LOGIN; EXCEPTION WHEN duplicate_object THEN NULL; END $$');
+install_target($ledger, create_database($ledger, 'managed'), 'CREATE SCHEMA "Zk"; SET search_path = "Zk"');
+sql($node_a, <<"END");
+CREATE SERVER managed FOREIGN DATA WRAPPER postgres_fdw
+	OPTIONS (host '@{[ $ledger->host ]}', port '@{[ $ledger->port ]}', dbname 'managed', updatable 'false');
+CREATE USER MAPPING FOR CURRENT_USER SERVER managed;
+CREATE SCHEMA managed;
+CREATE SCHEMA "Zk";
+IMPORT FOREIGN SCHEMA "Zk" LIMIT TO (zk_fence_remote) FROM SERVER managed INTO managed;
+IMPORT FOREIGN SCHEMA "Zk" LIMIT TO (zk_fence_remote) FROM SERVER managed INTO "Zk";
+ALTER FOREIGN TABLE "Zk".zk_fence_remote OPTIONS (DROP schema_name, ADD updatable 'off')
+END
+foreach my $case ([ 'managed', 'server "managed"' ], [ '"Zk"', 'the table' ])
+{
+	my ($schema, $culprit) = @$case;
+	my $call = call_job($schema, 'SELECT', "target => '$schema.zk_fence_remote'");
+	my $refusal = $s->query($call);
+	like($refusal, qr/ERROR:  55000: .* does not allow inserts\nDETAIL: .* of $culprit is false/, "$culprit is not updatable");
+	sql($node_a, $refusal =~ /HINT: .* run (ALTER .*)\./);
+	like($s->query($call), qr/\Adone/, "the hint's command corrects $culprit");
+
+	sql($ledger, 'DELETE FROM "Zk".zk_fence', 'managed');
+	my ($keep, $repeat) = $s->query($call) =~ /(SELECT "Zk"\.zk_fence_once_reset\(.*?\))/g;
+	sql($ledger, $keep, 'managed');
+	like($s->query($call), qr/\Anot due/, "through $schema, the first command of the hint runs in a managed target");
+	sql($ledger, $repeat, 'managed');
+	like($s->query($call), qr/^done/m, "through $schema, so does the second");
 }
 
 finished_job('covered', 'target');
