@@ -17,6 +17,7 @@
 #include "scarce_memory.h"
 
 #define STATUS_PERIOD	SECONDS(15)
+#define DENIED_PERIOD	SECONDS(3600)
 #define HISTORY_PERIOD	SECONDS(2 * 3600)
 #define MEGABYTES(n)	((int64_t) (n) << 20)
 
@@ -116,6 +117,30 @@ test_denied_status(void)
 	CHECK(rig_health().version[0] == '\0' && !rig_trouble_has(ZKL_TROUBLE_QUOTA, ""),
 		  "the version and the size are unknown");
 	CHECK(!rig_trouble_has(ZKL_TROUBLE_PERMISSION, "") && grants_a_lock(MOMENT), "locks still work");
+	CHECK_CLEAN_END();
+}
+
+/* etcd counts each denied request as a failure. */
+static void
+test_denied_status_is_seldom(void)
+{
+	int			before;
+
+	rig_start(ONE_MEMBER);
+	wire_refuse("Status", ALWAYS, PERMISSION_DENIED);
+	rig_run(STATUS_PERIOD + SECONDS(1));
+	before = wire_count("Status");
+	rig_run(DENIED_PERIOD - 2 * STATUS_PERIOD);
+	CHECK_INT(wire_count("Status") - before, 0, "a denied status is not requested again for an hour");
+	rig_run(4 * STATUS_PERIOD);
+	CHECK_INT(wire_count("Status") - before, 1, "then it is requested once");
+
+	wire_calm();
+	wire_cut();
+	CHECK(RUN_UNTIL(rig_health().version[0] != '\0', SECONDS(3)), "a new connection requests it at once");
+	before = wire_count("Status");
+	rig_run(2 * STATUS_PERIOD + SECONDS(2));
+	CHECK_INT(wire_count("Status") - before, 2, "a permitted status has the usual period");
 	CHECK_CLEAN_END();
 }
 
@@ -390,6 +415,7 @@ main(void)
 {
 	test_too_many_keys();
 	test_denied_status();
+	test_denied_status_is_seldom();
 	test_full_without_status();
 	test_quota();
 	test_unsupported_version();
