@@ -58,7 +58,10 @@ is(sql($node, q{SELECT string_agg(subject, ', ' ORDER BY subject COLLATE "C") FR
 is(answer($node, q{BEGIN; SET LOCAL lock_timeout = '7s'; SELECT count(*) > 0 FROM zk_check(); SELECT pg_current_xact_id_if_assigned(); SHOW lock_timeout}),
 	"t\n\n7s", 'the check writes nothing, and restores the settings');
 my $product = sql($node, 'SELECT coordinator_version FROM zk_session');
-my $is_advised = $product =~ /^3\.(?:4\.|5\.(?:1?\d|2[0-7])$|6\.[0-8]$)/ && on_etcd() || $product =~ /^3\.(?:8\.[0-4]|9\.[013])$/;
+my ($series, $patch) = $product =~ /^(\d+\.\d+)\.(\d+)/;
+my %minimum = slurp_file('doc/etcd.md') =~ /For production, use at least (\S+)\.(\d+), (\S+)\.(\d+) or (\S+)\.(\d+),/
+  or die 'etcd.md recommends no versions';
+my $is_advised = on_etcd() ? $series eq '3.4' || $patch < ($minimum{$series} // 0) : $product =~ /^3\.(?:8\.[0-4]|9\.[013])$/;
 like(sql($node, q{SELECT status, detail, hint FROM zk_check() WHERE subject = 'coordinator version'}),
 	$is_advised ? qr/^warning\|.* \Q$product\E\.\|.* or later.* intended/ : qr/^ok\|.* \Q$product\E\.\|$/, "the verdict on version $product");
 
