@@ -40,32 +40,45 @@ my @faults = (
 append_to_file("$directory/leaks.supp", "leak:libzookeeper_mt.so\n");
 local $ENV{LSAN_OPTIONS} = "suppressions=$directory/leaks.supp:malloc_context_size=2";
 
-diag("seed $seed");
-my ($out, $err) = ('', '');
-my $run = start([ $program, on_etcd() ? 'etcd' : 'zookeeper', $zk->hosts, '/zklock', $seed, $seconds ], '<', \undef, '>', \$out, '2>', \$err);
-my $until = time + $seconds;
-my $round = 0;
-while (time < $until - 10)
+# Runs the program under those faults, checks the order of the events, and returns its output.
+sub run_with
 {
-	my ($name, $begin, $end, $lasts) = @{ $faults[ $round++ % @faults ] };
-	sleep 2;
-	note $name;
-	$begin->();
-	sleep $lasts;
-	$end->();
+	my ($run_seed) = @_;
+	diag("seed $run_seed");
+	my ($out, $err) = ('', '');
+	my @command = ($program, on_etcd() ? 'etcd' : 'zookeeper', $zk->hosts, '/zklock', $run_seed, $seconds);
+	my $run = start(\@command, '<', \undef, '>', \$out, '2>', \$err);
+	my $until = time + $seconds;
+	my $round = 0;
+	while (time < $until - 10)
+	{
+		my ($name, $begin, $end, $lasts) = @{ $faults[ $round++ % @faults ] };
+		sleep 2;
+		note $name;
+		$begin->();
+		sleep $lasts;
+		$end->();
+	}
+	# The end comes without a connection: then much is let go, and asked, that has to wait for one.
+	note 'nothing gets through at the end';
+	poll_until(sub { time > $until - 2 }, $seconds);
+	$zk->proxy(undef, 'freeze');
+	poll_until(sub { time > $until + 1 }, 10);
+	$zk->proxy(undef, 'pass');
+	$run->finish;
+	note $err;
+	is($run->full_result(0), 0, "seed $run_seed: all events come in order") or diag $out, $err;
+	return $out;
 }
-# The end comes without a connection: then much is let go, and asked, that has to wait for one.
-note 'nothing gets through at the end';
-poll_until(sub { time > $until - 2 }, $seconds);
-$zk->proxy(undef, 'freeze');
-poll_until(sub { time > $until + 1 }, 10);
-$zk->proxy(undef, 'pass');
-$run->finish;
-note $err;
-is($run->full_result(0), 0, "seed $seed: all events come in order") or diag $out, $err;
-foreach my $kind (qw(began acknowledged granted busy lost answered gone written changed))
+
+# A run can lack a kind of event by chance. A loss needs a held lock at the start of the long fault, for example.
+my @kinds = qw(began acknowledged granted busy lost answered gone written changed);
+my $counts = '';
+sub has_occurred { my ($kind) = @_; return scalar $counts =~ /\b$kind [1-9]/; }
+foreach my $run_seed ($seed .. $seed + 9)
 {
-	my ($n) = $out =~ /\b$kind (\d+)/;
-	cmp_ok($n, '>', 0, "$kind: there were some") or diag $out;
+	$counts .= run_with($run_seed);
+	last if !grep { !has_occurred($_) } @kinds;
 }
+ok(has_occurred($_), "$_: there were some") or diag $counts foreach @kinds;
 done_testing();
