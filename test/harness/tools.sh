@@ -12,6 +12,14 @@ zkl_etcd_version() {
 	{ PATH=${ZKLOCK_ETCD_BIN:+$ZKLOCK_ETCD_BIN:}$PATH etcd --version 2>/dev/null || true; } | sed -n 's/^etcd Version: //p'
 }
 
+# Fail if there is an etcd that cannot start. Its tests would otherwise be skipped, as if there were none.
+zkl_check_etcd() {
+	local program=${ZKLOCK_ETCD_BIN:+$ZKLOCK_ETCD_BIN/etcd} output
+	[ -n "$program" ] || program=$(command -v etcd) || return 0
+	output=$("$program" --version 2>&1) || true
+	[[ $output = *'etcd Version: '* ]] || fail "$program does not start: $output"
+}
+
 # zkl_missing_tools COORDINATOR...: print one line for each thing that is missing to build zklock and
 # to run it with these coordinators.
 zkl_missing_tools() {

@@ -39,7 +39,7 @@ Why there can be no cluster here; undef when there can.
 
 =item EtcdCluster::version()
 
-Of etcd: 3.4.23.
+Of etcd: 3.4.23. Empty if there is no etcd. Dies if there is one that cannot start.
 
 =item EtcdCluster->new(%options)
 
@@ -61,9 +61,11 @@ my $version;
 sub version
 {
 	return $version if defined $version;
-	my $output = `etcd --version 2>/dev/null` // '';
-	($version) = $output =~ /^etcd Version: (\S+)/m;
-	return $version //= '';
+	my ($program) = $ENV{ZKLOCK_ETCD_BIN} ? "$ENV{ZKLOCK_ETCD_BIN}/etcd" : grep { -e } map { "$_/etcd" } split /:/, $ENV{PATH};
+	return $version = '' if !$program;
+	my $output = `"$program" --version 2>&1` // '';
+	($version) = $output =~ /^etcd Version: (\S+)/m or die "$program does not start: $output\n";
+	return $version;
 }
 
 sub product { return 'etcd'; }

@@ -74,8 +74,9 @@ my %peer = (
 	},
 	kazoo => {
 		needs => sub {
-			return 'python3-kazoo is not installed' unless _succeeds($python, '-c', 'import kazoo');
-			return;
+			return if _succeeds($python, '-c', 'import kazoo');
+			croak 'python3-kazoo is installed, but cannot be imported' if ZkProcess::are_installed('python3-kazoo');
+			return 'python3-kazoo is not installed';
 		},
 		run => sub { return ($python, "$interop/kazoo_peer.py") },
 	},

@@ -21,6 +21,14 @@ our @EXPORT = qw(TEST_DIR start_keeper start_kept processes_in process_state pol
 # The folder test of the checkout.
 use constant TEST_DIR => abs_path(dirname(__FILE__) . '/..');
 
+# Are all these Debian packages installed?
+sub are_installed
+{
+	my (@packages) = @_;
+	my $states = `dpkg-query -W -f '\${db:Status-Status}\\n' @packages 2>/dev/null` // '';
+	return $states eq "installed\n" x @packages;
+}
+
 # start_kept($directory, $log, @command): start a program whose process id is in $directory/pid,
 # where the keeper finds it whatever happens to this process. Its output goes to the end of $log.
 # Returns the process id.
