@@ -8,7 +8,8 @@
 -- After 2 or 3, run it again. The lock is released when the connection ends.
 --
 -- Earlier steps stay committed after a failure, so each step must be safe to repeat. For that
--- reason the table "statement" has a key on account and day.
+-- reason the table "statement" has a key on account and day. That day comes from the clock, so a run after
+-- midnight writes the next day's rows. A scheduled job avoids that; see "The day of a late tick" in doc/job-rules.md.
 
 \set ON_ERROR_STOP on
 \set QUIET on
