@@ -8,6 +8,7 @@ use warnings;
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils qw(slurp_file);
 use Test::More;
+use ZkTarget qw(start_plain_server install_target);
 use ZkTest;
 
 # A server that does not preload zklock accepts any token.
@@ -70,6 +71,60 @@ my ($plain, $guarded) = $costs =~ /WAL\sfrom\s(\d+)\sto\s(\d+)\sbytes/ or die 'n
 cmp_ok(abs($wal{none} - $plain), '<=', 2, "COPY writes $wal{none} bytes of WAL for each row");
 cmp_ok(abs($wal{before} - $guarded), '<=', 2, "with a BEFORE row guard, it writes $wal{before}");
 cmp_ok(abs($wal{after} - $plain), '<=', 2, "with an AFTER guard, it writes $wal{after}");
+
+# Returns the kB of memory that a transaction has kept for each of 1,000 savepoints, each of which inserts a row.
+# $between runs after each of them. 100 earlier savepoints fill the caches.
+sub kept_for_savepoint
+{
+	my ($server, $table, $between) = @_;
+	$between //= 'NULL';
+	return sql($server, <<"END");
+CREATE PROCEDURE pg_temp.load(INOUT kept numeric) LANGUAGE plpgsql AS \$\$
+DECLARE
+	at_start numeric;
+BEGIN
+	PERFORM zk_fence_check('r', 5);
+	FOR i IN 1 .. 1100 LOOP
+		IF i = 101 THEN
+			at_start := (SELECT sum(total_bytes) FROM pg_backend_memory_contexts);
+		END IF;
+		BEGIN
+			INSERT INTO $table VALUES (i);
+		EXCEPTION WHEN unique_violation THEN
+		END;
+		$between;
+	END LOOP;
+	kept := (SELECT round((sum(total_bytes) - at_start) / 1000 / 1024, 1) FROM pg_backend_memory_contexts);
+END \$\$;
+CALL pg_temp.load(NULL)
+END
+}
+
+sql($node, <<'END');
+CREATE TABLE t_plain (a int);
+CREATE FUNCTION nothing() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+CREATE TRIGGER plain BEFORE INSERT ON t_plain EXECUTE FUNCTION nothing()
+END
+my $about_8 = qr/\A[89]\.\d\z/;
+like(kept_for_savepoint($node, 't_plain'), $about_8, 'any statement trigger keeps 8 kB for each savepoint');
+
+my $managed = start_plain_server('managed');
+install_target($managed);
+foreach my $kind (qw(statement before after))
+{
+	sql($managed, "CREATE TABLE t_$kind (a int)");
+	sql($managed, sprintf($guard{$kind}, "t_$kind") . q{ EXECUTE FUNCTION zk_fence_guard('r')});
+}
+my $commit_often = q{IF i % 30 = 0 THEN COMMIT; PERFORM zk_fence_check('r', 5); END IF};
+foreach my $server ($node, $managed)
+{
+	my $name = $server->name;
+	like(kept_for_savepoint($server, 't_statement'), $about_8, "$name: so does a statement guard");
+	cmp_ok(kept_for_savepoint($server, 't_statement', $commit_often), '<', 1, "$name: a commit frees that memory");
+	cmp_ok(kept_for_savepoint($server, "t_$_"), '<', 1, "$name: a row guard $_ the write keeps less than 1 kB")
+	  foreach qw(before after);
+}
+$managed->stop;
 
 # Disabled guards
 sql($node, <<'END');
