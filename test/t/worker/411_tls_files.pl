@@ -11,6 +11,7 @@ use ZkSecurity;
 use ZkTest;
 
 use constant DAY => 86400;
+use constant MB => 1024 * 1024;
 
 plan skip_all => ZkSecurity::missing() if ZkSecurity::missing();
 my $zk = on_etcd() ? coordinator(proxy => 1, etcd => { tls => 'client' })->start : secure_ensemble(tls => 1, named => 0);
@@ -55,11 +56,15 @@ append_to_file("$chained.crt", slurp_file("$old_ca.crt"));
 my ($needed, $other) = map { slurp_file($_) } "$ca.crt", $security->authority('other');
 sub without_line { my ($pem) = @_; return $pem =~ s/\n.*//r; }
 
+# Returns the path of a CA file of that size, which ends with the CA in use.
+sub padded { my ($bytes) = @_; return $security->secret("$bytes.crt", "\n" x ($bytes - length $needed) . $needed); }
+
 foreach my $mistake (
 	[ 'an expired certificate', qr/past\.crt" has a certificate that expired on/, client => $security->dated('past', $ca, -9 * DAY, -DAY) ],
 	[ 'a certificate of the future', qr/not valid before/, client => $security->dated('future', $ca, DAY, 9 * DAY) ],
 	[ 'an expired intermediate CA', qr/chained\.crt" has a certificate that expired on/, client => $chained ],
 	[ 'an expired CA', qr/only expired certificates/, ca => "$old_ca.crt" ],
+	[ 'a file of more than 1 MB', qr/\d\.crt" is too large/, ca => padded(MB + 1) ],
 	[ 'damage to the CA in use', qr/lacks the CA that is in use/, ca => $security->secret('lost.crt', without_line($needed) . $other) ])
 {
 	my ($what, $pattern, @settings) = @$mistake;
@@ -83,6 +88,8 @@ unlike($holder->query('COMMIT'), qr/ERROR/, 'the holder commits');
 $holder->quit;
 restart_with($node, settings(ca => $bundle));
 connects($node, 'a damaged bundle at a start');
+restart_with($node, settings(ca => padded(MB)));
+connects($node, 'a file of 1 MB');
 unlike(log_since($node, 0), qr/expires on/, 'a lasting certificate gets no warning');
 
 my $ending = $security->dated('ending', $ca, -90 * DAY, DAY);
