@@ -57,9 +57,11 @@ SKIP:
 # Returns the number of blocks that were read in the tables of the source, once the counts have arrived.
 sub blocks_read
 {
-	await('the end of the batch', sub { !run('live', q{SELECT count(*) FROM pg_stat_activity WHERE usename = 'batch'}) });
+	my $connections = q{SELECT count(*) FROM pg_stat_activity WHERE usename = 'batch'};
+	await('the end of the batch', sub { !run('live', $connections) });
 	run('live', 'SELECT pg_stat_force_next_flush()');
-	return run('live', q{SELECT sum(heap_blks_hit + heap_blks_read) FROM pg_statio_user_tables WHERE schemaname = 'app'});
+	return run('live',
+		q{SELECT sum(heap_blks_hit + heap_blks_read) FROM pg_statio_user_tables WHERE schemaname = 'app'});
 }
 
 # Purges the first partition through this table. Returns the number of blocks that it has read for each row.
