@@ -76,6 +76,8 @@ sub logins_and_failures
 	return @totals;
 }
 
+# Some versions deny the status, which the worker requests within a second of each new connection.
+two_heartbeats();
 my (undef, $failures) = logins_and_failures();
 survives_check('healthy');
 is((logins_and_failures())[1], $failures, 'healthy: no request fails');
