@@ -26,7 +26,9 @@ extern char *__real_strdup(const char *text);
 static bool
 allocation_fails(void)
 {
-	return failing_allocation > 0 && --failing_allocation == 0;
+	if (failing_allocation <= 0)
+		return false;
+	return --failing_allocation == 0;
 }
 
 void *

@@ -179,6 +179,8 @@ test_quoted_user(void)
 	FILE	   *file = fopen(credentials_file, "w");
 	void	   *state;
 
+	if (file == NULL)
+		abort();
 	fputs("a\"b\\c:secret\n", file);
 	fclose(file);
 	state = zkl_digest_md5.start(credentials_file, "zk1", &token, &failure);
