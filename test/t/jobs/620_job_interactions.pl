@@ -159,6 +159,17 @@ IMPORT FOREIGN SCHEMA "Zk" LIMIT TO (zk_fence_remote) FROM SERVER managed INTO m
 IMPORT FOREIGN SCHEMA "Zk" LIMIT TO (zk_fence_remote) FROM SERVER managed INTO "Zk";
 ALTER FOREIGN TABLE "Zk".zk_fence_remote OPTIONS (DROP schema_name, ADD updatable 'off')
 END
+
+# The hint belongs only to that error. Those that PostgreSQL raises first keep their codes.
+sql($node_a, 'CREATE ROLE visitor; GRANT USAGE ON SCHEMA managed TO visitor; CREATE USER MAPPING FOR visitor SERVER managed');
+sql($node_a, 'GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO visitor');
+foreach my $case ([ 'SET LOCAL ROLE visitor', '42501' ], [ 'SET TRANSACTION READ ONLY', '25006' ])
+{
+	my ($setting, $code) = @$case;
+	my $presentation = "BEGIN; SELECT zk_xact_lock_acquire('probe'); $setting; SELECT zk_fence_present('managed.zk_fence_remote', 'probe')";
+	like($s->query($presentation), qr/ERROR:  $code: (?!.*updatable).*zk_fence_remote/s, "after $setting, the error is $code");
+	$s->query('ROLLBACK');
+}
 foreach my $case ([ 'managed', 'server "managed"' ], [ '"Zk"', 'the table' ])
 {
 	my ($schema, $culprit) = @$case;
