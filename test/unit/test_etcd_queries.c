@@ -151,7 +151,8 @@ test_holders(void)
 	CHECK(results_in(ZKL_ANSWER_OK) && rig.answer->nrows == 6 && rig.answer->rows[0].token == lock->token,
 		  "a query for several holders is repeated after a lost reply");
 	wire_refuse(QUEUE_READS, 1, PERMISSION_DENIED);
-	CHECK(results_in(ZKL_ANSWER_DENIED), "a denied one fails, and does not report free locks");
+	CHECK(results_in(ZKL_ANSWER_DENIED) && rig.answer->nrows == 0,
+		  "a denied one fails, and does not report free locks");
 	store.max_txn_ops = 4;
 	CHECK(results_in(ZKL_ANSWER_OK) && rig.answer->nrows == 3 && rig.answer->rows[0].token == lock->token,
 		  "--max-txn-ops=4: the answer has the first names");
