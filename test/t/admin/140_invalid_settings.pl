@@ -133,6 +133,19 @@ reload_with('shared_bufers = 1', qr/zklock\.hosts is not in effect yet/, 'a relo
 reload_with('', qr/^$/, 'a reload repairs zklock.hosts');
 works('without a restart');
 
+# The worker ends before it sees the reload.
+{
+	start_with("zklock.hosts = '$hosts;'");
+	my $worker;
+	poll_until(sub { $worker = sql($node, 'SELECT worker_pid FROM zk_session') }) // die 'no worker';
+	kill 'STOP', $worker;
+	write_file("$dir/more.conf", '');
+	$node->reload;
+	poll_until(sub { sql($node, 'SHOW zklock.hosts') eq $hosts }) // die 'no reload';
+	kill $_, $worker foreach qw(TERM CONT);
+	works('the next worker finds the configuration repaired');
+}
+
 # A reload with a mistake keeps the locks, also in a server that was repaired.
 {
 	my $holder = ZkTest::Session->new($node);

@@ -4,7 +4,7 @@ use strict;
 use warnings;
 
 use Test::More;
-use ZkSchedules qw(job_server tick schedule_hourly run_due job record_path);
+use ZkSchedules qw(job_server tick schedule_hourly run_due job record_path history_path);
 use ZkTest;
 
 zookeeper_only('only ZooKeeper has an ACL for each node');
@@ -39,6 +39,8 @@ like($session->query(q{SELECT string_agg(name, ' ' ORDER BY name) FROM zk_jobs})
 
 permit(record_path('hidden'), 'cdrwa');
 is(call('hidden') . rows($node, 'hidden'), 'done|' . tick(2) . '1', 'with access, the job runs its tick');
+permit(history_path('done', 'hidden'), 'wa');
+like($session->query(q{SELECT outcome FROM zk_job_runs('hidden')}), qr/ERROR:  42501: .* history of job "hidden"/, 'a hidden history is not shown as empty');
 
 # Without the lock's queue, nobody can tell a running attempt from an abandoned one.
 $client->query(q{SELECT zk_job_begin('running')});

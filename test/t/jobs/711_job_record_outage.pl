@@ -47,6 +47,13 @@ $zk->proxy(1, 'freeze');
 like($s->query(q{SELECT zk_tick_last('plain')}), qr/ERROR:  ZK003: .* within 2000 ms/, 'other queries keep their limit');
 $zk->proxy(1, 'pass');
 
-$_->quit foreach $s, $gate;
+# Four queries are sent at a time, so the last ones wait longer than the limit for an answer.
+my @askers = map { ZkTest::Session->new($node) } 1 .. 40;
+$zk->proxy(1, 'delay', 150);
+$_->send(q{SELECT zk_tick_last('unknown')}) foreach @askers;
+is(join('', map { $_->wait } @askers), '', 'the limit does not count the wait behind other queries');
+$zk->proxy(1, 'delay', 0);
+
+$_->quit foreach $s, $gate, @askers;
 $node->stop;
 done_testing();

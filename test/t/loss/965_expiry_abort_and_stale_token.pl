@@ -50,4 +50,5 @@ is(sql($node, 'SELECT what, token FROM ledger'), "next|$new", 'only the next hol
 
 $_->quit foreach $former, $next;
 $node->stop;
+is(members($zk, 'a'), '', 'a clean stop ends the second session at once');
 done_testing();
