@@ -1,10 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * other_hooks.c
- *	  Use the hooks for functions, object access and the log, as an auditing library does.
+ *	  Use the hooks for statements, functions, object access and the log, as an auditing library does.
  *
  * hooks_seen() returns three counts: the calls of the function "audited", the created tables, and the
- * warnings that went to the log. It then resets them.
+ * warnings that went to the log. Four more count the calls of the hooks ExecutorStart, ExecutorRun,
+ * ExecutorFinish and ProcessUtility for statements that contain the word "watched". It then resets all.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -14,9 +15,13 @@
 
 #include "catalog/objectaccess.h"
 #include "catalog/pg_class.h"
+#include "executor/executor.h"
 #include "fmgr.h"
+#include "tcop/utility.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
+
+#include "common/compat.h"
 
 PG_MODULE_MAGIC;
 
@@ -28,10 +33,18 @@ static needs_fmgr_hook_type prev_needs_fmgr;
 static fmgr_hook_type prev_fmgr;
 static object_access_hook_type prev_object_access;
 static emit_log_hook_type prev_emit_log;
+static ExecutorStart_hook_type next_start;
+static ExecutorRun_hook_type next_run;
+static ExecutorFinish_hook_type next_finish;
+static ProcessUtility_hook_type next_utility;
 static Oid	audited;
 static int	calls;
 static int	tables;
 static int	warnings;
+static int	starts;
+static int	runs;
+static int	finishes;
+static int	utilities;
 
 static bool
 needs_fmgr(Oid function)
@@ -67,12 +80,47 @@ count_warning(ErrorData *edata)
 		prev_emit_log(edata);
 }
 
+static bool
+is_watched(const char *statement)
+{
+	return statement != NULL && strstr(statement, "watched") != NULL;
+}
+
+static void
+count_start(QueryDesc *queryDesc, int eflags)
+{
+	starts += is_watched(queryDesc->sourceText);
+	next_start(queryDesc, eflags);
+}
+
+static void
+count_run(ZKL_EXECUTOR_RUN_PARAMS)
+{
+	runs += is_watched(queryDesc->sourceText);
+	next_run(ZKL_EXECUTOR_RUN_ARGS);
+}
+
+static void
+count_finish(QueryDesc *queryDesc)
+{
+	finishes += is_watched(queryDesc->sourceText);
+	next_finish(queryDesc);
+}
+
+static void
+count_utility(PlannedStmt *pstmt, const char *queryString, bool readOnlyTree, ProcessUtilityContext context,
+			  ParamListInfo params, QueryEnvironment *queryEnv, DestReceiver *dest, QueryCompletion *qc)
+{
+	utilities += is_watched(queryString);
+	next_utility(pstmt, queryString, readOnlyTree, context, params, queryEnv, dest, qc);
+}
+
 Datum
 hooks_seen(PG_FUNCTION_ARGS)
 {
-	char	   *counts = psprintf("%d %d %d", calls, tables, warnings);
+	char	   *counts = psprintf("%d %d %d %d %d %d %d", calls, tables, warnings, starts, runs, finishes, utilities);
 
-	calls = tables = warnings = 0;
+	calls = tables = warnings = starts = runs = finishes = utilities = 0;
 	PG_RETURN_TEXT_P(cstring_to_text(counts));
 }
 
@@ -87,4 +135,12 @@ _PG_init(void)
 	object_access_hook = count_table;
 	prev_emit_log = emit_log_hook;
 	emit_log_hook = count_warning;
+	next_start = ExecutorStart_hook ? ExecutorStart_hook : standard_ExecutorStart;
+	ExecutorStart_hook = count_start;
+	next_run = ExecutorRun_hook ? ExecutorRun_hook : standard_ExecutorRun;
+	ExecutorRun_hook = count_run;
+	next_finish = ExecutorFinish_hook ? ExecutorFinish_hook : standard_ExecutorFinish;
+	ExecutorFinish_hook = count_finish;
+	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = count_utility;
 }

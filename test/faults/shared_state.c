@@ -30,7 +30,9 @@ PG_FUNCTION_INFO_V1(set_lease_word);
 PG_FUNCTION_INFO_V1(set_lease);
 PG_FUNCTION_INFO_V1(set_lease_at_commit);
 PG_FUNCTION_INFO_V1(mark_lost);
+PG_FUNCTION_INFO_V1(count_loss);
 PG_FUNCTION_INFO_V1(is_committing);
+PG_FUNCTION_INFO_V1(will_disconnect);
 PG_FUNCTION_INFO_V1(ignore_timer);
 
 static int	left_at_commit = 0;
@@ -133,10 +135,31 @@ mark_lost(PG_FUNCTION_ARGS)
 	PG_RETURN_BOOL(true);
 }
 
+/* This is all that a backend sees when another one has lost a lock. */
+Datum
+count_loss(PG_FUNCTION_ARGS)
+{
+	pg_atomic_fetch_add_u32(&shared()->losses, 1);
+	PG_RETURN_BOOL(true);
+}
+
+static bool
+has_flag(const text *name, uint32 flag)
+{
+	return (pg_atomic_read_u32(&held_entry(name)->flags) & flag) != 0;
+}
+
 Datum
 is_committing(PG_FUNCTION_ARGS)
 {
-	PG_RETURN_BOOL((pg_atomic_read_u32(&held_entry(PG_GETARG_TEXT_PP(0))->flags) & ZKL_FLAG_COMMITTING) != 0);
+	PG_RETURN_BOOL(has_flag(PG_GETARG_TEXT_PP(0), ZKL_FLAG_COMMITTING));
+}
+
+/* Would the worker wait for the holder's disconnection before it lets the lock move? */
+Datum
+will_disconnect(PG_FUNCTION_ARGS)
+{
+	PG_RETURN_BOOL(has_flag(PG_GETARG_TEXT_PP(0), ZKL_FLAG_DISCONNECTS));
 }
 
 /* Makes this backend ignore the guard's timer and the worker's signal. It must have a lock already. */

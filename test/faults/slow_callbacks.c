@@ -38,6 +38,7 @@ static int	pre_commit_ms = 0;
 static int	abort_ms = 0;
 static int	after_commit_ms = 0;
 static int	wait_class = PG_WAIT_EXTENSION;
+static bool ends_on_terminate = false;
 
 static const struct config_enum_entry wait_classes[] = {
 	{"Extension", PG_WAIT_EXTENSION, false},
@@ -58,10 +59,10 @@ wait_for(int ms, bool interruptible)
 	{
 		INSTR_TIME_SET_CURRENT(now);
 		INSTR_TIME_SUBTRACT(now, start);
-		if (INSTR_TIME_GET_MILLISEC(now) >= ms)
+		if (INSTR_TIME_GET_MILLISEC(now) >= ms || (ends_on_terminate && ProcDiePending))
 			return;
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 10,
-						 wait_class);
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
+						 ms - (long) INSTR_TIME_GET_MILLISEC(now), wait_class);
 		ResetLatch(MyLatch);
 		if (interruptible)
 			CHECK_FOR_INTERRUPTS();
@@ -103,6 +104,8 @@ _PG_init(void)
 							&abort_ms, 0, 0, INT_MAX, PGC_USERSET, 0, NULL, NULL, NULL);
 	DefineCustomEnumVariable("slow.wait_class", "Type of the wait event.", NULL,
 							 &wait_class, PG_WAIT_EXTENSION, wait_classes, PGC_USERSET, 0, NULL, NULL, NULL);
+	DefineCustomBoolVariable("slow.ends_on_terminate", "Ends any wait of a backend that is terminated.", NULL,
+							 &ends_on_terminate, false, PGC_USERSET, 0, NULL, NULL, NULL);
 	RegisterXactCallback(on_xact, NULL);
 	RegisterSubXactCallback(on_subxact, NULL);
 }

@@ -16,14 +16,19 @@ use warnings;
 
 use Carp;
 use Exporter 'import';
+use POSIX qw(SIGRTMIN);
 use PostgreSQL::Test::Utils ();
 use Test::More;
+use Time::HiRes qw(time);
 use ZkTest;
 use ZkWire;
 
 our @EXPORT_OK = qw(start_server restart_behind_library steps);
 
 my ($node, $library, $other, $worker, $word);
+
+# The text of the holder's latest error, and the time at which the previous step began
+my ($report, $previous_start);
 
 # Run a statement in the second connection, and return its first value.
 sub other
@@ -52,7 +57,8 @@ sub start_server
 	other("CREATE FUNCTION get_lease_word() RETURNS bigint LANGUAGE c AS '$library'");
 	other("CREATE FUNCTION $_ RETURNS boolean LANGUAGE c AS '$library'")
 	  foreach 'set_lease_word(bigint)', 'set_lease(left_ms int, lapses int = 0, sessions int = 0)', 'set_lease_at_commit(left_ms int)',
-	  'mark_lost(name text, counted boolean = true)', 'is_committing(name text)', 'ignore_timer()';
+	  'mark_lost(name text, counted boolean = true)', 'count_loss()', 'is_committing(name text)',
+	  'will_disconnect(name text)', 'ignore_timer()';
 	return $node;
 }
 
@@ -88,6 +94,7 @@ sub resume_worker
 sub outcome
 {
 	my ($answer) = @_;
+	$report = $answer->{reports}{E};
 	my $failure = $answer->{ended} ? 'FATAL' : $answer->{error} && 'ERROR';
 	return join ', ', ($answer->{reports}{N} // '') =~ /^NOTICE:  (.*)/mg, $failure ? "$failure " . ($answer->{error} // '') : $answer->{rows}[0] // 'ok';
 }
@@ -97,8 +104,12 @@ my %actions = (
 	# a statement in another connection
 	other => sub { return other($_[1]) // 'ok' },
 
-	# a statement that must fail
-	fails => sub { return outcome($_[0]->query($_[1])) =~ /^ERROR/ ? 'ok' : 'ERROR was expected' },
+	# a statement that must fail; without one, the statement of "send"
+	fails => sub {
+		my ($holder, $statement) = @_;
+		my $answer = $statement eq '' ? $holder->answer('Z') : $holder->query($statement);
+		return $answer->{error} && !$answer->{ended} ? 'ok' : 'ERROR was expected';
+	},
 
 	# a statement whose answer is not awaited; one that also lacks its Sync; one for which only Bind is sent
 	send => sub { $_[0]->put('Q', "$_[1]\0"); $_[0]->transmit; return 'ok' },
@@ -122,9 +133,18 @@ my %actions = (
 	# a function without arguments, by the fast path
 	call => sub { return outcome($_[0]->call(other("SELECT '$_[1]'::regproc::oid"))) },
 
-	# waits until the holder has that wait event, or one of that type; an idle backend has ClientRead too
+	# ends the data of COPY FROM STDIN
+	done => sub { $_[0]->put('c', ''); return outcome($_[0]->answer('Z')) },
+
+	# makes the guard's timer go off now; the holder handles that before it reads its next message
+	tick => sub { kill SIGRTMIN, $_[0]{pid}; return 'ok' },
+
+	# waits until that file exists
+	file => sub { my $path = $_[1]; return defined poll_until(sub { -e $path }) ? 'ok' : 'ERROR in the wait' },
+
+	# waits until the holder has that state, that wait event, or one of that type; an idle backend has ClientRead too
 	until => sub {
-		my $query = "SELECT '$_[1]' IN (wait_event, wait_event_type) AND (wait_event <> 'ClientRead' OR state = 'active')
+		my $query = "SELECT state = '$_[1]' OR '$_[1]' IN (wait_event, wait_event_type) AND (wait_event <> 'ClientRead' OR state = 'active')
 			FROM pg_stat_activity WHERE pid = $_[0]{pid}";
 		return defined poll_until(sub { other('SELECT pg_stat_clear_snapshot()'); (other($query) // '') eq 't' }) ? 'ok' : 'ERROR in the wait';
 	},
@@ -132,6 +152,13 @@ my %actions = (
 	# the answer to "send"; the end of the backend, without reading its output
 	answer => sub { return eval { outcome($_[0]->answer('Z')) } // 'no answer' },
 	exits => sub { my $pid = $_[0]{pid}; return defined poll_until(sub { !kill 0, $pid }) ? 'exits' : 'stays' },
+
+	# the same answer, which must come at least that many seconds after the previous step began
+	late => sub {
+		my ($holder, $seconds) = @_;
+		my $outcome = eval { outcome($holder->answer('Z')) } // 'no answer';
+		return time - $previous_start >= $seconds ? $outcome : "too early: $outcome";
+	},
 
 	# restores the lease, and lets the worker run; stops it again
 	resume => sub { resume_worker(); return 'ok' },
@@ -146,7 +173,8 @@ sub wait_for_free_entries
 }
 
 # steps($name, \@steps, $expected): one test. The last step must have the expected outcome, and no
-# earlier one may fail. A step is a statement of the holder, or "ACTION:" or "ACTION: TEXT".
+# earlier one may fail. A step is a statement of the holder, or "ACTION:" or "ACTION: TEXT". If $expected
+# is a pattern, it must match the outcome and the lines of its error.
 sub steps
 {
 	my ($name, $steps, $expected) = @_;
@@ -161,7 +189,9 @@ sub steps
 	foreach my $i (0 .. $#$steps)
 	{
 		my ($action, $text) = $steps->[$i] =~ /^([a-z]+): ?(.*)/s;
+		my $start = time;
 		$outcome = $action ? $actions{$action}->($holder, $text) : outcome($holder->query($steps->[$i]));
+		$previous_start = $start;
 		next if $i == $#$steps || $outcome !~ /ERROR|FATAL/;
 		$outcome = "$steps->[$i]: $outcome";
 		last;
@@ -170,6 +200,7 @@ sub steps
 	other("ROLLBACK; SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid = $holder->{pid}");
 	resume_worker();
 	local $Test::Builder::Level = $Test::Builder::Level + 1;
+	return like("$outcome\n" . ($report // ''), $expected, $name) if ref $expected;
 	return is($outcome, $expected, $name);
 }
 

@@ -17,6 +17,7 @@ CREATE TABLE plain (r text, i int, who text);
 CREATE FUNCTION next_number(res text) RETURNS int STABLE LANGUAGE sql AS $$ SELECT coalesce(max(i), 0) + 1 FROM ledger WHERE r = res $$;
 CREATE FUNCTION next_number_pl(res text) RETURNS int STABLE LANGUAGE plpgsql AS $$ BEGIN RETURN (SELECT coalesce(max(i), 0) + 1 FROM ledger WHERE r = res); END $$;
 CREATE FUNCTION append(res text, n int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN INSERT INTO ledger VALUES (res, n, 'newer'); RETURN n; END $$;
+CREATE FUNCTION zero() RETURNS int LANGUAGE plpgsql AS $$ BEGIN PERFORM 1; RETURN 0; END $$;
 CREATE FUNCTION present(res text, t bigint) RETURNS int LANGUAGE plpgsql AS $$ BEGIN PERFORM zk_fence_check(res, t); RETURN 0; END $$;
 END
 # Tokens as the ensemble issues them
@@ -51,6 +52,8 @@ my %hidden = (
 	'a stable function in PL/pgSQL' => [ 'ledger', 'SELECT zk_fence_check(R, NEW), append(R, next_number_pl(R))' ],
 	'DO' => [ 'plain', q{DO $$ BEGIN INSERT INTO plain SELECT R, coalesce(max(i), 0) + 1, 'newer' FROM plain, (SELECT zk_fence_check(R, NEW) OFFSET 0) f WHERE r = R; END $$} ],
 	'a function in the INSERT' => [ 'plain', q{INSERT INTO plain SELECT R, coalesce(max(i), 0) + 1 + present(R, NEW), 'newer' FROM plain WHERE r = R} ],
+	'an INSERT after a query that reads nothing' =>
+	  [ 'plain', q{INSERT INTO plain SELECT R, coalesce(max(i), 0) + 1 + zero(), 'newer' || zk_fence_check(R, NEW) FROM plain WHERE r = R} ],
 );
 foreach my $what (sort keys %hidden)
 {

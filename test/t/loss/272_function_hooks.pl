@@ -6,6 +6,8 @@
 use strict;
 use warnings;
 
+use File::Copy qw(copy);
+use IPC::Run ();
 use PostgreSQL::Test::Utils;
 use Test::More;
 use ZkTest;
@@ -51,7 +53,9 @@ foreach my $libraries ("zklock, $library, $auditor", "$auditor, $library, zklock
 		"$order: a function that passes the hooks can return a set");
 	$holder->query(q{BEGIN; SELECT zk_xact_lock_acquire('job'), hooks_seen()});
 	$holder->query(q{SELECT audited(); CREATE TABLE created (); DO $$ BEGIN RAISE WARNING 'logged'; END $$});
-	is($holder->query('SELECT hooks_seen(); ROLLBACK'), '1 1 1', "$order: the other library sees a call, a new table and a warning");
+	is($holder->query('SELECT hooks_seen()'), '1 1 1 0 0 0 0', "$order: the other library sees a call, a new table and a warning");
+	$holder->query($_) foreach 'SELECT 1 AS watched', 'DELETE FROM created AS watched', 'SAVEPOINT watched';
+	is($holder->query('SELECT hooks_seen(); ROLLBACK'), '0 0 0 2 2 2 1', "$order: it sees each step of a read, a write and a utility statement");
 	foreach my $call (sort keys %calls)
 	{
 		my ($work, $statement) = @{ $calls{$call} };
@@ -77,4 +81,16 @@ foreach my $libraries ("zklock, $library, $auditor", "$auditor, $library, zklock
 }
 
 $node->stop;
+
+# zklock warns unless it is the first library, however its name is written. The other names resemble it.
+my $folder = PostgreSQL::Test::Utils::tempdir();
+copy($auditor, "$folder/$_.so") or die "cannot copy $auditor: $!" foreach qw(zk zkloch);
+foreach my $case ([ '$libdir/zklock', 0 ], [ 'zklock.so', 0 ], [ "$folder/zk, zklock", 1 ], [ "$folder/zkloch, zklock", 1 ])
+{
+	my ($libraries, $warnings) = @$case;
+	my @command = ('postgres', '--single', '-D', $node->data_dir, '-c', "shared_preload_libraries=$libraries", 'postgres');
+	IPC::Run::run(\@command, \'', '>&', \my $output) or die "the server does not start with $libraries";
+	is(scalar(() = $output =~ /WARNING: .* zklock is not the first entry/g), $warnings, 'the warnings for ' . $libraries =~ s/\Q$folder\E//r);
+}
+
 done_testing();

@@ -51,6 +51,10 @@ DO $$ DECLARE result boolean; BEGIN
 	RAISE NOTICE '%', (SELECT 'it goes on');
 END $$
 END
+check('a helper that has only read can commit right after its release', [ @covered, 'BEGIN; SELECT 1', $release, 'COMMIT' ], 'ok');
+check("after an earlier COMMIT, a helper's release brings back the loss",
+	[ @covered, 'BEGIN; COMMIT', "BEGIN; $write", $release, 'SELECT 1' ], $lost);
+check('DISCARD SEQUENCES does not count as a commit', [ @covered, "BEGIN; $write; DISCARD SEQUENCES", $release, 'SELECT 1' ], $lost);
 my $claim = q{patiently: SELECT zk_tick_claim('NAME', '2020-01-01Z', retry => true) > 0};
 check('a covered hold does not keep the claim of an earlier hold',
 	[ 'resume:', $release, $claim =~ s/NAME/x/r, $release, $acquire, @covered, $claim =~ s/NAME/y/r, q{SELECT zk_tick_done('x')} ],

@@ -24,6 +24,10 @@ CREATE FUNCTION inlined_negate(boolean) RETURNS boolean IMMUTABLE LANGUAGE sql A
 CREATE FUNCTION inlined_release() RETURNS boolean LANGUAGE sql AS $$ SELECT zk_lock_release('job') $$;
 CREATE FUNCTION name_in_table() RETURNS text IMMUTABLE LANGUAGE sql AS $$ SELECT 'job' FROM t $$;
 CREATE FUNCTION name_if_row() RETURNS text IMMUTABLE LANGUAGE sql AS $$ SELECT 'job' WHERE EXISTS (TABLE t) $$;
+CREATE FUNCTION name_by_chance() RETURNS text IMMUTABLE LANGUAGE sql AS $$ SELECT 'job' WHERE random() < 2 $$;
+CREATE FUNCTION random_name() RETURNS text IMMUTABLE LANGUAGE sql AS $$ SELECT 'job' || left(random()::text, 0) $$;
+CREATE FUNCTION inlined_name() RETURNS text STABLE LANGUAGE sql AS $$ SELECT 'job' || left(current_database(), 0) $$;
+CREATE OPERATOR !!! (RIGHTARG = text, FUNCTION = backwards);
 CREATE OPERATOR !!! (RIGHTARG = boolean, FUNCTION = negate);
 CREATE DOMAIN checked AS boolean CHECK (negate(VALUE));
 CREATE TYPE answer AS ENUM ('job');
@@ -81,6 +85,7 @@ foreach my $case (
 	[ q{SELECT zk_lock_acquire('job') = zk_fencing_token('job')}, 't' ],
 	[ q{SELECT cardinality(zk_locks_acquire(ARRAY['job', 'more']))}, 2 ],
 	[ q{SELECT zk_lock_release(backwards('boj')) IS NULL}, 'f' ],
+	[ q{SELECT zk_lock_release(inlined_name()) IS NULL}, 'f' ],
 	[ q{SELECT * FROM (SELECT zk_lock_release('job')) s}, 'f' ],
 	[ q{SELECT inlined_release()}, 'f' ])
 {
@@ -121,7 +126,7 @@ like($session->query($_), $lost, "refused: $_") foreach (
 	(map { "CALL zk_lock_wait(concat('job', $_))" } q{make_interval(secs => length(stable_name()))}, q{(1, stable_name()) < (2, 'a')}, @json),
 
 	# the bodies of functions in SQL that do more, or that no lock function calls
-	(map { ("SELECT zk_lock_release($_)", "CALL zk_lock_wait($_)") } 'name_in_table()', 'name_if_row()'),
+	(map { ("SELECT zk_lock_release($_)", "CALL zk_lock_wait($_)") } qw(name_in_table() name_if_row() name_by_chance() random_name())),
 	q{SELECT round(2.5)},
 
 	# joins and tables, also those that the planner removes
@@ -131,12 +136,15 @@ like($session->query($_), $lost, "refused: $_") foreach (
 	q{SELECT zk_lock_release('job') FROM t LIMIT 1},
 	q{SELECT zk_lock_release('job') IS NULL FROM t HAVING true},
 	q{SELECT * FROM released},
+	q{SELECT FROM released},
+	q{SELECT zk_lock_release('job') FROM generate_series(1, 2) n ORDER BY n},
 	q{SELECT * INTO TEMP copied FROM zk_lock_release('job')},
 	q{INSERT INTO t SELECT * FROM zk_lock_release_all()},
 
 	# subqueries
 	q{SELECT (TABLE t) FROM zk_lock_release('job')},
 	q{SELECT * FROM zk_lock_release((SELECT 'job'))},
+	q{SELECT zk_lock_release((SELECT 'job' FROM t))},
 	q{SELECT * FROM (SELECT * FROM zk_lock_release('job')) s},
 	q{SELECT * FROM zk_lock_release('job') LIMIT (TABLE t)},
 	q{SELECT * FROM zk_lock_release('job') WHERE EXISTS (TABLE t)},
@@ -151,17 +159,21 @@ like($session->query($_), $lost, "refused: $_") foreach (
 	q{CALL zk_lock_wait('' || 'job'::answer)},
 	q{SELECT zk_lock_release(r::text) FROM zk_lock_is_held('job') r},
 	q{SELECT * FROM zk_lock_release('job') LIMIT length(volatile_name())},
+	(map { "SELECT * FROM zk_lock_release('job') r $_" } 'LIMIT 1 + random()', 'OFFSET random()', 'WHERE r'),
 
 	# a user's code on the result
 	(map { (sprintf("SELECT $_", q{zk_lock_release('job')}), sprintf("SELECT $_ FROM zk_lock_release('job') r", 'r')) }
 		  'negate(%s)', 'negate(%s) IS NULL', 'inlined_negate(%s)', '!!! %s', '%s::answer', '%s::checked', '%s::text::answer'),
 	q{SELECT zk_locks_acquire(ARRAY['job'])::text[]::answer[]},
+	(map { "SELECT $_(zk_lock_release('job')::text)" } 'backwards', '!!! '),
 	q{SELECT * FROM negate(zk_lock_release('job'))},
 	q{SELECT * FROM zk_lock_release('job') r WHERE negate(r)},
 	q{SELECT * FROM zk_lock_release('job') r ORDER BY negate(r)},
 
 	# other functions, also under the name of a lock function
 	q{SELECT pg_advisory_lock(zk_lock_release_all())},
+	(map { "SELECT zk_lock_release('job'), $_" }
+		  'pg_backend_pid()::text', 'pg_blocking_pids(1)::text[]', 'abs(random())', 'random() < random()', 'NOT pg_try_advisory_xact_lock(1)'),
 	q{SELECT r, volatile_name() FROM zk_lock_release('job') r},
 	q{SELECT * FROM ROWS FROM (zk_lock_release('job'), volatile_name())},
 	q{SELECT * FROM generate_series(1, 2)},
@@ -189,8 +201,10 @@ like($session->query('COMMIT'), $lost, 'a transaction that wrote under the lost 
 is($session->query('TABLE t'), 1, 'and its row is gone');
 
 like($session->query("SET default_transaction_isolation = 'repeatable read'; $_"), qr/snapshot is older than the lock/, "$_ warns about its snapshot")
-  foreach 'SELECT acquire()', 'SELECT * FROM acquire()';
+  foreach 'SELECT acquire()', 'SELECT * FROM acquire()', q{DO $$ BEGIN PERFORM zk_xact_lock_acquire('inner'); END $$},
+  q{DO $$ DECLARE token bigint := zk_xact_lock_acquire('inner'); BEGIN END $$};
 like($session->query(q{SELECT zk_xact_lock_acquire('row/' || id) FROM t}), $token, 'a single statement that reads a table does not');
+like($session->query(q{SELECT zk_xact_lock_acquire('inner')}), $token, 'nor does a plain call');
 
 $session->quit;
 $node->stop;
