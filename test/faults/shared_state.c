@@ -29,6 +29,7 @@ PG_FUNCTION_INFO_V1(get_lease_word);
 PG_FUNCTION_INFO_V1(set_lease_word);
 PG_FUNCTION_INFO_V1(set_lease);
 PG_FUNCTION_INFO_V1(set_lease_at_commit);
+PG_FUNCTION_INFO_V1(lapse_after_commit);
 PG_FUNCTION_INFO_V1(mark_lost);
 PG_FUNCTION_INFO_V1(count_loss);
 PG_FUNCTION_INFO_V1(is_committing);
@@ -36,6 +37,7 @@ PG_FUNCTION_INFO_V1(will_disconnect);
 PG_FUNCTION_INFO_V1(ignore_timer);
 
 static int	left_at_commit = 0;
+static bool lapses_after_commit = false;
 
 /* zklock exports no variable, and ShmemInitStruct() needs the exact size. The setting has that size. */
 static ZklShared *
@@ -96,6 +98,11 @@ set_lease(PG_FUNCTION_ARGS)
 static void
 on_xact(XactEvent event, void *arg)
 {
+	if (event == XACT_EVENT_COMMIT && lapses_after_commit)
+	{
+		change_lease(3600000, 1, 0);
+		lapses_after_commit = false;
+	}
 	if (event != XACT_EVENT_PRE_COMMIT || left_at_commit == 0)
 		return;
 	change_lease(left_at_commit, 0, 0);
@@ -111,6 +118,14 @@ Datum
 set_lease_at_commit(PG_FUNCTION_ARGS)
 {
 	left_at_commit = PG_GETARG_INT32(0);
+	PG_RETURN_BOOL(true);
+}
+
+/* Counts a lapse that is over, right after the next commit record. */
+Datum
+lapse_after_commit(PG_FUNCTION_ARGS)
+{
+	lapses_after_commit = true;
 	PG_RETURN_BOOL(true);
 }
 

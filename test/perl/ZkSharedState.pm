@@ -58,7 +58,7 @@ sub start_server
 	other("CREATE FUNCTION $_ RETURNS boolean LANGUAGE c AS '$library'")
 	  foreach 'set_lease_word(bigint)', 'set_lease(left_ms int, lapses int = 0, sessions int = 0)', 'set_lease_at_commit(left_ms int)',
 	  'mark_lost(name text, counted boolean = true)', 'count_loss()', 'is_committing(name text)',
-	  'will_disconnect(name text)', 'ignore_timer()';
+	  'will_disconnect(name text)', 'lapse_after_commit()', 'ignore_timer()';
 	return $node;
 }
 

@@ -165,7 +165,7 @@ like($session->query($_), $lost, "refused: $_") foreach (
 	(map { (sprintf("SELECT $_", q{zk_lock_release('job')}), sprintf("SELECT $_ FROM zk_lock_release('job') r", 'r')) }
 		  'negate(%s)', 'negate(%s) IS NULL', 'inlined_negate(%s)', '!!! %s', '%s::answer', '%s::checked', '%s::text::answer'),
 	q{SELECT zk_locks_acquire(ARRAY['job'])::text[]::answer[]},
-	(map { "SELECT $_(zk_lock_release('job')::text)" } 'backwards', '!!! '),
+	(map { "SELECT $_(zk_lock_release('job' || left(current_database(), 0))::text)" } 'backwards', '!!! '),
 	q{SELECT * FROM negate(zk_lock_release('job'))},
 	q{SELECT * FROM zk_lock_release('job') r WHERE negate(r)},
 	q{SELECT * FROM zk_lock_release('job') r ORDER BY negate(r)},
