@@ -21,6 +21,10 @@ our @EXPORT = qw(TEST_DIR start_keeper start_kept processes_in process_state pol
 # The folder test of the checkout.
 use constant TEST_DIR => abs_path(dirname(__FILE__) . '/..');
 
+# Newer versions of PostgreSQL's test modules catch SIGCHLD unless it has a value. The exit of any child
+# would then end a sleep or a wait for input too early.
+$SIG{CHLD} = 'DEFAULT';
+
 # Are all these Debian packages installed?
 sub are_installed
 {
