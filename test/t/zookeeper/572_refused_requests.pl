@@ -43,6 +43,9 @@ my $foreign = hold_lock($zk, 'unread', 'other');
 set_rights($foreign->{path}, 'a');
 answer_becomes($session, "SELECT $_('unread')", qr/ERROR:  42501/, "$_ is denied if the holder is not readable")
   foreach qw(zk_lock_queue zk_lock_break);
+
+# Newer versions of ZooKeeper need the right to read even to confirm that the node exists.
+set_rights($foreign->{path}, 'cdrwa');
 ok($foreign->release, 'the holder has kept its lock');
 
 # The session stays, because it holds the lock "long".
