@@ -31,8 +31,16 @@ foreach my $end ('timeout', 'cancel')
 	$late->query("SELECT zk_lock_acquire('own $end')");
 	$late->query("LOAD '$slow'; SET slow.abort = 8000");
 	$late->send("SELECT slow_register(), zk_lock_acquire('dead $end', timeout => '" . ($end eq 'timeout' ? '1500 ms' : '60 s') . q{')});
-	poll_until(sub { contenders($zk, "dead $end") == 2 }) // die 'does not wait';
-	$node_a->safe_psql('postgres', 'SELECT pg_cancel_backend(' . $late->backend . ')') if $end eq 'cancel';
+	if ($end eq 'cancel')
+	{
+		poll_until(sub { contenders($zk, "dead $end") == 2 }) // die 'does not wait';
+		$node_a->safe_psql('postgres', 'SELECT pg_cancel_backend(' . $late->backend . ')');
+	}
+	else
+	{
+		# A busy machine can miss so short a wait in the queue. Only a request that was there knows the holder.
+		$node_a->wait_for_log(qr/could not obtain lock "dead timeout".*\n.*DETAIL:  It is held by/);
+	}
 	ok(defined poll_until(sub { contenders($zk, "dead $end") == 1 }), "$end: the request is gone");
 	ok(!$late->answered, "$end: while its abort goes on");
 	$owner->query("SELECT zk_lock_release('dead $end')");
