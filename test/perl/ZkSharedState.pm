@@ -108,7 +108,7 @@ my %actions = (
 	fails => sub {
 		my ($holder, $statement) = @_;
 		my $answer = $statement eq '' ? $holder->answer('Z') : $holder->query($statement);
-		return $answer->{error} && !$answer->{ended} ? 'ok' : 'ERROR was expected';
+		return outcome($answer) =~ /^ERROR/ ? 'ok' : 'ERROR was expected';
 	},
 
 	# a statement whose answer is not awaited; one that also lacks its Sync; one for which only Bind is sent
