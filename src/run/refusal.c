@@ -33,18 +33,25 @@ static const char *const passing_codes[] = {
 	"53",						/* no free connection, or no memory */
 	"55P03",					/* the database is locked */
 	"57",						/* the server starts or stops */
+	"58000",					/* most errors of PgCat and PgDog */
 	"XX",						/* internal error; also those of Pgpool-II */
 	NULL
 };
 
 /* These texts show a refusal whatever the code is. The first is libpq's, and the others are those of poolers. */
 static const char *const refusal_texts[] = {
-	"fe_sendauth: no password supplied", "authentication failed", "no such database", "no such user", NULL
+	"fe_sendauth: no password supplied", "authentication failed", "no such database", "no such user",
+	"No pool configured", NULL
 };
+
+/* Odyssey sends this with the code of a refused login when its server is unavailable. */
+static const char *const outage_texts[] = {"failed to make auth query", NULL};
 
 /* With these texts, a pooler says that its rules do not admit an attempt. That may only lack TLS. */
 static const char *const rule_texts[] = {
-	"SSL required", "login rejected", "no authentication method", "no pool_hba.conf entry", NULL
+	"SSL required", "login rejected", "no authentication method", "no pool_hba.conf entry",
+	"SSL is required", "TLS connection required", "host based authentication rejected",
+	"only TLS connections are allowed", NULL
 };
 
 /* One part of the message. */
@@ -123,5 +130,7 @@ is_refusal(const char *message)
 			break;
 		attempt = previous;
 	}
+	if (has_text(attempt, outage_texts))
+		return false;
 	return has_lasting_code(attempt) || has_text(attempt, refusal_texts) || has_text(attempt, rule_texts);
 }

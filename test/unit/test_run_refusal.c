@@ -5,7 +5,8 @@
  *
  * These are libpq's messages with the programs of Debian 12 and Debian testing, less their lines LOCATION.
  * The client has the default sslmode, unless the name says otherwise. "hostssl" means that the HBA file
- * admits only TLS. Situations that have the same message as an earlier one are left out.
+ * admits only TLS. Situations that have the same message as an earlier one are left out. A message whose
+ * name ends with "(source)" comes from reading the pooler's source, and was not observed.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -234,6 +235,45 @@ static const Case refusals[] = {
 		HOST "ERROR:  XX000: backend authentication failed\n"
 		"DETAIL:  backend response with kind 'E' when expecting 'R'\n"
 	},
+	{
+		"Odyssey 1.5, no TLS: wrong password (source)",
+		HOST "FATAL:  28000: password authentication failed for user \"backup\"\n"
+	},
+	{
+		"Odyssey 1.5, hostssl: wrong password (source)",
+		HOST "FATAL:  28000: password authentication failed for user \"backup\"\n"
+		HOST "ERROR:  28P01: host based authentication rejected\n"
+	},
+	{
+		"Odyssey 1.5, TLS required: wrong password (source)",
+		HOST "FATAL:  28000: password authentication failed for user \"backup\"\n"
+		HOST "ERROR:  08P01: SSL is required\n"
+	},
+	{
+		"Odyssey 1.5, hostssl: client without TLS (source)",
+		HOST "ERROR:  28P01: host based authentication rejected\n"
+	},
+	{
+		"Odyssey 1.5, no TLS: unknown database (source)",
+		HOST "ERROR:  3D000: route for 'x.backup' is not found\n"
+	},
+	{
+		"PgCat 1.3, no TLS: wrong password (source)",
+		HOST "FATAL:  28P01: password authentication failed for user \"backup\"\n"
+	},
+	{
+		"PgCat 1.3, no TLS: unknown database (source)",
+		HOST "FATAL:  58000: No pool configured for database: \"x\", user: \"backup\"\n"
+	},
+	{
+		"PgDog, no TLS: wrong password (source)",
+		HOST "FATAL:  28000: password for user \"backup\" and database \"jobs\" is wrong, or the database does not exist\n"
+	},
+	{
+		"PgDog, TLS required: wrong password (source)",
+		HOST "FATAL:  28000: password for user \"backup\" and database \"jobs\" is wrong, or the database does not exist\n"
+		HOST "FATAL:  08004: only TLS connections are allowed\n"
+	},
 };
 
 static const Case outages[] = {
@@ -414,6 +454,38 @@ static const Case outages[] = {
 		"Pgpool-II 4.3 and 4.7, no TLS: the server is down, with failover",
 		HOST "FATAL:  XX000: failed to create a backend connection\n"
 		"DETAIL:  executing failover on backend\n"
+	},
+	{
+		"Odyssey 1.5, no TLS: the server starts, with auth_query",
+		HOST "ERROR:  28000: frontend auth: failed to make auth query\n"
+	},
+	{
+		"Odyssey 1.5, hostssl: the server starts, with auth_query (source)",
+		HOST "ERROR:  28000: frontend auth: failed to make auth query\n"
+		HOST "ERROR:  28P01: host based authentication rejected\n"
+	},
+	{
+		"Odyssey 1.5, hostssl: the server is down (source)",
+		HOST "FATAL:  08006: failed to get remote server connection\n"
+		HOST "ERROR:  28P01: host based authentication rejected\n"
+	},
+	{
+		"Odyssey 1.5, client certificates: the server is down (source)",
+		HOST "FATAL:  08006: failed to get remote server connection\n"
+		HOST "ERROR:  28000: TLS connection required\n"
+	},
+	{
+		"PgCat 1.3, no TLS: the server is down (source)",
+		HOST "FATAL:  58000: Pool down for database: \"jobs\", user: \"backup\"\n"
+	},
+	{
+		"PgDog, no TLS: the server is down (source)",
+		HOST "ERROR:  58000: connection pool for user \"backup\" and database \"jobs\" is down\n"
+	},
+	{
+		"PgDog, TLS required: the server is down (source)",
+		HOST "ERROR:  58000: connection pool for user \"backup\" and database \"jobs\" is down\n"
+		HOST "FATAL:  08004: only TLS connections are allowed\n"
 	},
 };
 
