@@ -28,6 +28,7 @@ my %is_write = (
 	'UPDATE scanned SET n = 1' => 1,
 	'WITH w AS (DELETE FROM scanned) SELECT' => 1,
 	'SELECT FROM (SELECT FROM scanned FOR SHARE) s UNION ALL SELECT FROM plain' => 1,
+	'(SELECT n FROM (SELECT n FROM scanned FOR SHARE) s ORDER BY n) UNION ALL (TABLE plain ORDER BY n) ORDER BY n' => 1,
 	'SELECT FROM plain JOIN scanned USING (n) FOR UPDATE OF scanned' => 1,
 	'SELECT FROM plain, LATERAL (SELECT FROM scanned WHERE n = plain.n FOR SHARE) s' => 1,
 	'SELECT FROM sharded' => 0,
