@@ -1,25 +1,32 @@
 # The extension and sql/zklock-target.sql get the same random operations, on two connections and in
 # each isolation level. Results, SQLSTATEs, waits, marks and rows must agree, except for the differences
-# in doc/managed-targets.md. A round of operations ends at the first such difference.
+# in doc/managed-targets.md. A round of operations ends at the first such difference. Each side must also keep the
+# promises of fencing by itself; see ZkFenceLedger.pm.
 #
-# TARGET_SECONDS (default 15) is the duration, and TARGET_SEED chooses the operations.
+# TARGET_STEPS is the number of statements, and TARGET_SEED chooses them. The test prints their checksum.
 #
 # Either coordinator will do.
 
 use strict;
 use warnings;
 
-use List::Util qw(any);
+use Digest::MD5;
+use List::Util qw(any shuffle);
 use Test::More;
-use Time::HiRes qw(time);
+use ZkFenceLedger;
+use ZkFencePrograms qw(pick resources guarded_tables fence_schema next_token random_operation in_block
+  several_resources savepoint_command probe);
 use ZkTarget qw(start_plain_server install_target);
 use ZkTest;
 
-my $seconds = $ENV{TARGET_SECONDS} // 15;
-my $seed = $ENV{TARGET_SEED} // 1;
-note "seed $seed, $seconds seconds";
+use constant MAX_SAVEPOINTS => 4;
 
-my $conf = "log_statement = none\nautovacuum = off\ntimezone = 'UTC'\nclient_min_messages = warning\n";
+my $wanted_steps = $ENV{TARGET_STEPS} // 12_000;
+my $seed = $ENV{TARGET_SEED} // 1;
+note "seed $seed";
+
+my $conf = "log_statement = none\nautovacuum = off\ntimezone = 'UTC'\nclient_min_messages = warning\n"
+  . "max_prepared_transactions = 2\n";
 my %node = (extension => PostgreSQL::Test::Cluster->new('extension'), file => start_plain_server('file', $conf));
 $node{extension}->init;
 $node{extension}->append_conf('postgresql.conf', $conf);
@@ -28,36 +35,33 @@ sql($node{extension}, 'CREATE EXTENSION zklock');
 install_target($node{file});
 
 my @sides = qw(file extension);
-my @resources = qw(a b);
 my @levels = ('READ COMMITTED', 'REPEATABLE READ', 'SERIALIZABLE');
-my @tables = map { ("statement_$_", "row_$_", "column_$_", "checked_$_", "key_$_") } @resources;
+my @tables = guarded_tables();
 my (%observer, %session);
 foreach my $side (@sides)
 {
-	sql($node{$side}, <<"END") foreach @resources;
-CREATE TABLE statement_$_ (who int, token bigint);
-CREATE TABLE row_$_ (LIKE statement_$_);
-CREATE TABLE column_$_ (LIKE statement_$_);
-CREATE TABLE checked_$_ (LIKE statement_$_);
-CREATE TABLE key_$_ (LIKE statement_$_, name text DEFAULT '$_');
-CREATE TRIGGER guard AFTER INSERT OR UPDATE OR DELETE ON key_$_
-	FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('r/', 'name', 'key');
-CREATE TRIGGER guard BEFORE INSERT OR UPDATE OR DELETE ON statement_$_ FOR EACH STATEMENT EXECUTE FUNCTION zk_fence_guard('r/$_');
-CREATE TRIGGER guard AFTER INSERT OR UPDATE OR DELETE ON row_$_ FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('r/$_');
-CREATE TRIGGER guard BEFORE INSERT OR UPDATE ON column_$_ FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('r/$_', 'token');
-CREATE TRIGGER guard BEFORE INSERT OR UPDATE ON checked_$_ FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('r/$_', 'token', 'checked');
-END
+	sql($node{$side}, fence_schema());
 	$observer{$side} = ZkTest::Session->new($node{$side});
 	$session{$side} = [ map { ZkTest::Session->new($node{$side}) } 0, 1 ];
 }
 
-sub pick { my (@choices) = @_; return $choices[ rand @choices ]; }
+# The kinds of rounds. The numbers are the shares of the steps that end a transaction, of those that are savepoint
+# commands, and of those that the first client takes. Long transactions with nested savepoints need rounds of their own.
+my %contention = (steps => 50, ends => 0.2, savepoints => 0.15, first => 0.5, resources => [qw(a a b)]);
+my %nesting = (steps => 100, ends => 0.03, savepoints => 0.45, first => 0.9, resources => [ resources() ]);
+my @styles = (
+	(map { +{ %contention, levels => [$_] } } @levels),
+	{ %contention, levels => \@levels },
+	{ %contention, levels => [ $levels[0] ], savepoints => 0.3, ends => 0.1 },
+	{ %nesting, levels => [ $levels[0] ] });
 
 sub outcome { my ($answer) = @_; return $answer =~ /ERROR:  (\w{5})/ ? "error $1" : $answer; }
 
 # The state of a round. $step counts its statements. For each resource, %committed has the step at which
 # a use last committed, and %undone the step at which a transaction with a rolled-back use last ended.
-my ($step, @clients, %committed, %undone, %newest, @log, %seen, @unexpected);
+my ($style, $step, @clients, %committed, %undone, %newest, %ledger, @log);
+my (%seen, @unexpected, %broken);
+my $checksum = Digest::MD5->new;
 
 # Returns the answer to the statement that was sent, or "waits" if it waits for the other connection.
 sub settle
@@ -80,9 +84,9 @@ sub documented
 	my ($client, $answer) = @_;
 	my ($file, $extension) = map { outcome($answer->{$_}) } @sides;
 	my $operation = $client->{operation};
-	my $resource = $operation->{resource} // '';
+	my @resources = @{ $operation->{resources} // [] };
 	my $other = $clients[ 1 - $client->{who} ];
-	my $overtaken = $client->{level} ne 'READ COMMITTED' && ($committed{$resource} // 0) > $client->{snapshot};
+	my $overtaken = $client->{level} ne 'READ COMMITTED' && any { ($committed{$_} // 0) > $client->{snapshot} } @resources;
 
 	return 'a use after the snapshot' if $overtaken && $file eq 'error 40001';
 	return 'the last tick of the snapshot' if $overtaken && $operation->{sql} =~ /once_last/ && "$file$extension" !~ /error|waits/;
@@ -90,11 +94,46 @@ sub documented
 	  if $client->{level} eq 'SERIALIZABLE' && $other->{serializable_at} > $client->{began}
 	  && any { m{40001: .* read/write dependencies} } values %$answer;
 	return 'a writer that rolled back'
-	  if $extension eq 'error 40001' && (($undone{$resource} // 0) > $client->{snapshot} || $other->{undid}{$resource});
+	  if $extension eq 'error 40001' && any { ($undone{$_} // 0) > $client->{snapshot} || $other->{undid}{$_} } @resources;
 	return 'an outdated mark that the file has not kept' if $answer->{extension} =~ /ZK002.*has to be repeated/s;
+
+	# PostgreSQL lets the waiter for a row lock of a released savepoint wait for the whole transaction.
+	return 'a wait for a row lock' if $file eq 'waits' && $other->{has_released} && any { $other->{undid}{$_} } @resources;
 	return unless $operation->{keeps_token};
-	my $presented = ($client->{presented}[-1]{$resource} // 0) == $operation->{keeps_token};
+	my $presented = $ledger{file}->presented($client->{who}, $resources[0]) == $operation->{keeps_token};
 	return 'an UPDATE that keeps a token that was not presented' if !$presented && $file eq 'error ZK004';
+	return;
+}
+
+# Enters the outcome of the client's statement into the ledger of one side.
+sub enter
+{
+	my ($client, $side, $outcome) = @_;
+	my ($who, $operation) = @$client{qw(who operation)};
+	my $has_failed = $outcome =~ /^error/;
+	return if $outcome eq 'waits' || ($has_failed && !$operation->{control});
+	if ($operation->{control})
+	{
+		$ledger{$side}->control($who, $has_failed ? 'rollback' : @{ $operation->{control} });
+	}
+	elsif (!$operation->{is_undone} && !($operation->{may_miss} && $outcome eq ''))
+	{
+		$ledger{$side}->add($who, grep { $_->[0] ne 'tick' || $outcome =~ /^t/ } @{ $operation->{events} // [] });
+	}
+	my $promise = $ledger{$side}->broken_promise($who);
+	$broken{$side} //= join "\n", @log, $promise if $promise;
+	return;
+}
+
+# Updates the model after the client's transaction has ended. If it has failed, the client repeats its operations.
+sub account_end
+{
+	my ($client, $has_committed, $has_failed) = @_;
+	$committed{$_} = $step foreach $has_committed ? keys %{ $client->{used} } : ();
+	$undone{$_} = $step foreach keys %{ $client->{undid} };
+	$client->{to_repeat} = $has_failed ? $client->{history} : [];
+	@$client{qw(open failed has_released undid)} = (0, 0, 0, {});
+	$client->{serializable_at} = $step if $client->{level} eq 'SERIALIZABLE';
 	return;
 }
 
@@ -102,22 +141,23 @@ sub documented
 sub account
 {
 	my ($client, $outcome) = @_;
-	my ($sql, $resource, $token) = @{ $client->{operation} }{qw(sql resource presents)};
-	my $presented = $client->{presented};
-	$client->{failed} = $outcome =~ /^error/;
+	my $operation = $client->{operation};
+	my ($command, $level) = @{ $operation->{control} // [''] };
+	my $is_error = $outcome =~ /^error/;
+	my $must_repeat = $command eq 'commit' ? $is_error : $client->{answer} eq 'error 40001';
+	$client->{failed} = $is_error && !$operation->{in_block};
 	$client->{answer} = $outcome;
-	$client->{undid} = { %{ $client->{used} } } if $client->{failed} || $sql =~ /^ROLLBACK/;
-	$presented->[-1]{$resource} = $token if defined $token && !$client->{failed};
-	push @$presented, { %{ $presented->[-1] } } if $sql eq 'SAVEPOINT s';
-	splice @$presented, -2, 1 if $sql eq 'RELEASE s';
-	pop @$presented if $sql =~ /^ROLLBACK TO/;
-	if ($sql eq 'COMMIT' || $sql eq 'ROLLBACK')
-	{
-		$committed{$_} = $step foreach $sql eq 'COMMIT' && !$client->{failed} ? keys %{ $client->{used} } : ();
-		$undone{$_} = $step foreach keys %{ $client->{undid} };
-		@$client{qw(open failed undid)} = (0, 0, {});
-		$client->{serializable_at} = $step if $client->{level} eq 'SERIALIZABLE';
-	}
+	$client->{undid} = { %{ $client->{used} } } if $is_error || $operation->{is_undone} || $command =~ /^rollback/;
+
+	# In the extension, a transaction that follows a rolled-back savepoint of an open one stands for that savepoint.
+	$client->{undid}{$_} = 1 foreach grep { $clients[ 1 - $client->{who} ]{undid}{$_} } @{ $operation->{resources} // [] };
+	$client->{savepoints} = $command eq 'release' ? $level - 1 : $level if $level;
+	$client->{has_released} ||= $command eq 'release' || $operation->{in_block};
+	$client->{must_probe} = $level && $command ne 'savepoint' && $client->{level} ne 'SERIALIZABLE';
+	$seen{'a failed commit'}++ if $command eq 'commit' && $is_error;
+	$seen{"$command of a savepoint around another"}++ if $level && $level < $client->{savepoints_before};
+	$seen{'a caught error'}++ if $is_error && $operation->{in_block};
+	account_end($client, $command eq 'commit' && !$is_error, $must_repeat) if $command =~ /^(?:commit|rollback)$/;
 	return;
 }
 
@@ -128,10 +168,12 @@ sub compare
 	my %answer = map { $_ => settle($_, $client->{who}) } @sides;
 	my ($file, $extension) = map { outcome($answer{$_}) } @sides;
 	push @log, "$client->{who}: $client->{operation}{sql} -- file: $file, extension: $extension";
+	die join("\n", @log), "\na connection has ended\n" if any { $_ eq 'error 08006' } $file, $extension;
 	$client->{waits} = { map { $_ => 1 } grep { $answer{$_} eq 'waits' } @sides };
+	my $difference = $file ne $extension && documented($client, \%answer);
+	enter($client, $_, outcome($answer{$_})) foreach @sides;
 	if ($file ne $extension)
 	{
-		my $difference = documented($client, \%answer);
 		$difference ? $seen{"difference: $difference"}++ : push @unexpected, join "\n", @log;
 		return 0;
 	}
@@ -143,91 +185,107 @@ sub compare
 # Sends a statement to both sides. The other client's statement may then stop waiting.
 sub execute
 {
-	my ($client, %operation) = @_;
+	my ($client, $operation) = @_;
 	my $other = $clients[ 1 - $client->{who} ];
-	$client->{operation} = \%operation;
+	@$client{qw(operation savepoints_before)} = ($operation, $client->{savepoints});
 	$step++;
-	if (defined $operation{resource})
+	if ($operation->{resources})
 	{
 		$client->{snapshot} = $step if !$client->{snapshot} || $client->{level} eq 'READ COMMITTED';
-		$client->{used}{ $operation{resource} } = 1 unless $operation{reads};
+		$client->{used}{$_} = 1 foreach $operation->{reads} ? () : @{ $operation->{resources} };
 	}
-	$session{$_}[ $client->{who} ]->send($operation{sql}) foreach @sides;
+	$checksum->add($client->{who}, $operation->{sql});
+	$session{$_}[ $client->{who} ]->send($operation->{sql}) foreach @sides;
 	return compare($client) && (!%{ $other->{waits} } || compare($other));
-}
-
-sub random_operation
-{
-	my ($client, $resource) = @_;
-	my $who = $client->{who};
-	my $token = $newest{$resource} + pick(-1, 0, 0, 0, 0, 1, 1);
-	$newest{$resource} = $token if $token > $newest{$resource};
-	my $tick = sprintf q{'2020-01-%02d'}, 1 + rand(1 + $step / 3);
-	my $table = pick(qw(statement row key)) . "_$resource";
-	my $stamped = pick(qw(column column checked)) . "_$resource";
-	my @choices = (
-		({ sql => "SELECT zk_fence_check('r/$resource', $token)", presents => $token }) x 4,
-		({ sql => "SELECT zk_fence_once('r/$resource', $tick, $token)", presents => $token }) x 2,
-		{ sql => "SELECT (SELECT count(*) FROM $table) WHERE zk_fence_once('r/$resource', $tick, $token) IS NOT NULL", presents => $token },
-		{ sql => "DO \$\$ BEGIN PERFORM zk_fence_check('r/$resource', $token); END \$\$", presents => $token },
-		{ sql => "INSERT INTO zk_fence_remote VALUES ('r/$resource', $token, $tick) RETURNING passed", presents => $token },
-		{ sql => "INSERT INTO zk_fence_remote VALUES ('r/$resource', $token, NULL, " . pick(qw(true true false NULL)) . ') RETURNING passed', presents => $token },
-		{ sql => "SELECT zk_fence_require('r/$resource')" },
-		{ sql => "SELECT zk_fence_once_last('r/$resource')", reads => 1 },
-		{ sql => "SELECT tick FROM zk_fence_remote WHERE resource = 'r/$resource'", reads => 1 },
-		pick({ sql => "SELECT zk_fence_reset('r/$resource', $token)", presents => 0 }, { sql => "SELECT zk_fence_once_reset('r/$resource', " . pick($tick, 'NULL') . ')' }),
-		({ sql => "INSERT INTO $table SELECT $who, count(*) FROM $table RETURNING token" }) x 2,
-		{ sql => pick("UPDATE $table SET token = token + 1", "DELETE FROM $table") . " WHERE who = $who" },
-		({ sql => "INSERT INTO $stamped VALUES ($who, $token), ($who, " . pick($token, $token, $token + 1, 'NULL') . ')' }) x 2,
-		{ table => $stamped, token => $token });
-	return (resource => $resource, %{ pick(@choices) });
 }
 
 # An UPDATE of one row with a token column. The model needs the token that the row has.
 sub update_column
 {
-	my ($client, %operation) = @_;
-	my ($table, $token, $resource) = @operation{qw(table token resource)};
+	my ($client, $operation) = @_;
+	my ($table, $token, $resources) = @$operation{qw(updates token resources)};
 	my $row = "WHERE ctid = (SELECT ctid FROM $table WHERE who = $client->{who} ORDER BY token DESC LIMIT 1)";
-	execute($client, sql => "SELECT token FROM $table $row", resource => $resource, reads => 1) or return 0;
-	return 1 if $client->{answer} !~ /^\d+$/;
+	execute($client, { sql => "SELECT token FROM $table $row", resources => $resources, reads => 1 }) or return 0;
+	my $stored = $client->{answer};
+	return 1 if $stored !~ /^\d+$/;
 	my $sets = rand() < 0.7;
-	return execute($client, sql => "UPDATE $table SET " . ($sets ? "token = $token" : 'who = who') . " $row",
-		resource => $resource, keeps_token => !$sets || $token == $client->{answer} ? $client->{answer} : 0);
+	return execute($client, {
+		sql => "UPDATE $table SET " . ($sets ? "token = $token" : 'who = who') . " $row", resources => $resources,
+		events => [ [ write => $resources->[0], $sets ? $token : $stored ] ],
+		keeps_token => !$sets || $token == $stored ? $stored : 0 });
+}
+
+sub begin_transaction
+{
+	my ($client) = @_;
+	@$client{qw(open level began snapshot savepoints used history)} = (1, pick(@{ $style->{levels} }), $step, 0, 0, {}, []);
+	$client->{serializable_at} = 9**9 if $client->{level} eq 'SERIALIZABLE';
+	return execute($client, { sql => "BEGIN ISOLATION LEVEL $client->{level}", control => ['begin'] });
+}
+
+sub end_transaction
+{
+	my ($client) = @_;
+	my $commit = { sql => 'COMMIT', control => ['commit'] };
+	my $prepared = { sql => q{PREPARE TRANSACTION 'p'; COMMIT PREPARED 'p'}, control => ['commit'] };
+	my $ending = pick(($commit) x 6, $prepared, { sql => 'ROLLBACK', control => ['rollback'] }, 'fails');
+	return execute($client, $ending) if ref $ending;
+	my $insert = { sql => "INSERT INTO uncommittable VALUES ($client->{who}, 2)", resources => [], reads => 1 };
+	return execute($client, $insert) && ($client->{failed} || execute($client, $commit));
+}
+
+sub change_savepoints
+{
+	my ($client) = @_;
+	my $count = $client->{savepoints};
+	my $command = pick($count < MAX_SAVEPOINTS ? ('savepoint') x 3 : (), $count ? ('release', 'release', 'rollback to') : ());
+	my $level = $command eq 'savepoint' ? $count + 1 : pick($count, $count, 1 .. $count);
+	return execute($client, savepoint_command($command, $level));
+}
+
+# A second resource could deadlock with a waiting client, and the victim would depend on timing. For the same reason,
+# a statement with several resources must not wait.
+sub choose_operation
+{
+	my ($client, $other) = @_;
+	my @awaited = %{ $other->{waits} } ? @{ $other->{operation}{resources} } : ();
+	my @free = shuffle grep { !$other->{open} || !$other->{used}{$_} } resources();
+	my $may_run = sub {
+		my @resources = @{ $_[0]{resources} };
+		return "@resources" eq "@awaited" if @awaited;
+		return @resources == 1 || !any { $other->{open} && $other->{used}{$_} } @resources;
+	};
+	my $repeated = shift @{ $client->{to_repeat} };
+	return $repeated if $repeated && $may_run->($repeated) && ++$seen{'a repeated operation'};
+
+	my $resource = $awaited[0] // pick(@{ $style->{resources} });
+	my $operation = !@awaited && @free > 1 && rand() < $style->{savepoints} / 2
+	  ? several_resources(\%newest, @free[ 0 .. pick(1, $#free) ])
+	  : random_operation($client->{who}, $resource, next_token(\%newest, $resource), 1 + int rand(1 + $step / 4));
+	return rand() < 0.25 ? in_block($operation, rand() < 0.4) : $operation;
 }
 
 sub take_step
 {
-	my ($client, @allowed_levels) = @_;
+	my ($client) = @_;
 	my $other = $clients[ 1 - $client->{who} ];
-	my $savepoints = @{ $client->{presented} } - 1;
-	my $chance = rand;
-	if (!$client->{open})
-	{
-		@$client{qw(open level began snapshot presented used)} = (1, pick(@allowed_levels), $step, 0, [ {} ], {});
-		$client->{serializable_at} = 9**9 if $client->{level} eq 'SERIALIZABLE';
-		return execute($client, sql => "BEGIN ISOLATION LEVEL $client->{level}");
-	}
-	return execute($client, sql => $savepoints ? 'ROLLBACK TO s; RELEASE s' : 'ROLLBACK') if $client->{failed};
-	return execute($client, sql => pick(('COMMIT') x 5, 'ROLLBACK')) if $chance < (%{ $other->{waits} } ? 0.5 : 0.2);
-	return execute($client, sql => pick('SAVEPOINT s', $savepoints ? ('RELEASE s', 'ROLLBACK TO s; RELEASE s') : ())) if $chance > 0.85;
+	my $chance = @{ $client->{to_repeat} } ? 0.5 : rand;
+	return begin_transaction($client) if !$client->{open};
+	return execute($client, savepoint_command('rollback to', $client->{savepoints})) if $client->{failed} && $client->{savepoints};
+	return execute($client, { sql => 'ROLLBACK', control => ['rollback'] }) if $client->{failed};
+	return execute($client, probe()) if $client->{must_probe} && rand() < 0.5;
+	return end_transaction($client) if $chance < (%{ $other->{waits} } ? 0.3 + $style->{ends} : $style->{ends});
+	return change_savepoints($client) if $chance > 1 - $style->{savepoints};
 
-	# A second resource could deadlock with a waiting client, and the victim would depend on timing.
-	my %operation = random_operation($client, %{ $other->{waits} } ? $other->{operation}{resource} : pick('a', @resources));
-	return $operation{table} ? update_column($client, %operation) : execute($client, %operation);
+	my $operation = choose_operation($client, $other);
+	push @{ $client->{history} }, $operation;
+	return $operation->{updates} ? update_column($client, $operation) : execute($client, $operation);
 }
 
-sub play_round
+# Ends the transactions of a round, compares the tables, and empties them.
+sub end_round
 {
-	my ($round) = @_;
-	srand $seed * 100_003 + $round;
-	my @allowed_levels = $round % 4 < 3 ? $levels[ $round % 4 ] : @levels;
-	($step, %committed, %undone) = (0);
-	%newest = map { $_ => 2 } @resources;
-	@log = ("round $round of seed $seed");
-	@clients = map { { who => $_, waits => {}, presented => [ {} ], serializable_at => 0 } } 0, 1;
-	my $agree = 1;
-	$agree = take_step(pick(grep { !%{ $_->{waits} } } @clients), @allowed_levels) while $agree && $step < 50;
+	my ($round, $agree) = @_;
 
 	# A waiting client can only answer after the other has ended its transaction.
 	foreach my $side (@sides)
@@ -235,29 +293,50 @@ sub play_round
 		$_->send('ROLLBACK') foreach @{ $session{$side} };
 		$_->wait // die "no rollback in the $side" foreach @{ $session{$side} };
 	}
-	my $content = 'SELECT resource, token, tick, presented_by LIKE $$reset%$$ FROM zk_fence ORDER BY 1;' . join '', map { "TABLE $_ ORDER BY 1, 2;" } @tables;
+	my $content = 'SELECT resource, token, tick, presented_by LIKE $$reset%$$, presented_by LIKE $$%; tick reset$$ FROM zk_fence ORDER BY 1;'
+	  . join '', map { "TABLE $_ ORDER BY 1, 2;" } @tables;
 	my ($file, $extension) = map { $observer{$_}->query($content) } @sides;
 	push @unexpected, join "\n", @log, "the file has:\n$file", "the extension has:\n$extension"
-	  if $file ne $extension && ($agree || $log[-1] !~ /: COMMIT --/);
+	  if $file ne $extension && ($agree || $log[-1] !~ /COMMIT.* --/);
 	foreach my $side (@sides)
 	{
 		my $clear = join '', map { "DELETE FROM $_;" } @tables, 'zk_fence', $side eq 'file' ? 'zk_fence_writer' : ();
 		my $answer = $observer{$side}->query("SET session_replication_role = replica; $clear" . ($round % 50 ? '' : 'VACUUM'));
 		die $answer if $answer ne '';
 	}
+	return;
+}
+
+sub play_round
+{
+	my ($round) = @_;
+	srand $seed * 100_003 + $round;
+	($style, $step, %committed, %undone, %newest) = ($styles[ $round % @styles ], 0);
+	%ledger = map { $_ => ZkFenceLedger->new } @sides;
+	@log = ("round $round of seed $seed");
+	@clients = map { { who => $_, waits => {}, to_repeat => [], answer => '', serializable_at => 0 } } 0, 1;
+	my $agree = 1;
+	while ($agree && $step < $style->{steps})
+	{
+		my ($chosen, $other) = rand() < $style->{first} ? @clients : reverse @clients;
+		$agree = take_step(%{ $chosen->{waits} } ? $other : $chosen);
+	}
+	end_round($round, $agree);
 	return $step;
 }
 
-# A slow machine still plays enough rounds to meet each outcome.
-my ($rounds, $steps, $end) = (0, 0, time + $seconds);
-$steps += play_round($rounds++) while ($rounds < 60 || time < $end) && @unexpected < 3;
-note "$rounds rounds, $steps statements";
+my ($rounds, $steps) = (0, 0);
+$steps += play_round($rounds++) while $steps < $wanted_steps && @unexpected < 3 && !%broken;
+note "$rounds rounds, $steps statements, checksum " . $checksum->hexdigest;
 note "$_: $seen{$_}" foreach sort keys %seen;
+is($broken{$_}, undef, "$_: no token or tick commits after a newer one, unless a reset lies between") foreach @sides;
 is(scalar @unexpected, 0, 'only the documented differences occur') or diag join "\n\n", @unexpected;
 foreach my $level (@levels)
 {
 	is(join(', ', grep { !$seen{"$level: $_"} } 'ok', 't', 'f', 'waits', 'error ZK002', 'error ZK004', 'error 40001'), '', "$level: each outcome has occurred");
 }
+ok($seen{$_}, "$_ has occurred") foreach 'a failed commit', 'a repeated operation', 'a caught error',
+  map { "$_ of a savepoint around another" } 'release', 'rollback to';
 
 # Returns the outcome on both sides, which must agree.
 sub same_outcome
