@@ -1,18 +1,15 @@
-# AFTER row triggers on zk_fence see every change of a mark or a tick, as pg_repack and trigger-based
-# replication require. They run as the table's owner, and no trigger can undo a mark.
+# AFTER row triggers on zk_fence see every change of a mark or a tick, as an online rebuild and trigger-based
+# replication require (274). They run as the table's owner, and no trigger can undo a mark.
 #
 # Either coordinator will do.
 
 use strict;
 use warnings;
 
-use IPC::Run ();
 use PostgreSQL::Test::Cluster;
-use PostgreSQL::Test::Utils;
 use Test::More;
 use ZkTest;
 
-my $timeout = $PostgreSQL::Test::Utils::timeout_default;
 my $node = PostgreSQL::Test::Cluster->new('ledger');
 $node->init;
 $node->start;
@@ -122,27 +119,6 @@ my $notices = join '', map { ($node->psql('postgres', $_))[2] } q{SELECT zk_fenc
 like($notices, qr/runs as keeper/, 'an index expression runs as the owner');
 unlike($notices, qr/runs as (?!keeper)|ERROR/, 'and never as the caller of a function');
 $keeper->query('DROP INDEX expression');
-
-SKIP:
-{
-	skip 'no pg_repack (package postgresql-NN-repack)', 4
-	  unless sql($node, q{SELECT count(*) FROM pg_available_extensions WHERE name = 'pg_repack'});
-	sql($node, 'CREATE EXTENSION pg_repack');
-
-	# pg_repack copies the table, and then waits for the transactions that are older than the copy.
-	$keeper->query('BEGIN; SELECT 1');
-	my $output;
-	my $repack = IPC::Run::start([ 'pg_repack', '-t', 'zk_fence', '-h', $node->host, '-p', $node->port, '-d', 'postgres' ],
-		'<', \undef, '>&', \$output, IPC::Run::timeout($timeout));
-	$node->poll_query_until('postgres', q{SELECT to_regclass('repack.table_' || 'zk_fence'::regclass::oid) IS NOT NULL})
-	  or die 'pg_repack makes no copy';
-	is($caller->query(q{SELECT zk_fence_once('job', '2020-01-03Z', 20), zk_fence_once('fresh', '2020-01-03Z', 20)}), 't|t', 'ticks commit during pg_repack');
-	$before = sql($node, $marks);
-	$keeper->query('COMMIT');
-	ok($repack->finish, 'pg_repack succeeds') or diag $output;
-	is(sql($node, $marks), $before, 'the marks and ticks survive it');
-	like($caller->query(q{SELECT zk_fence_check('job', 19)}), qr/ERROR:  ZK002/, 'a stale token stays stale');
-}
 
 $_->quit foreach $caller, $keeper;
 $node->stop;

@@ -14,8 +14,8 @@ use ZkTest;
 
 my $node = PostgreSQL::Test::Cluster->new('replaced');
 $node->init;
-$node->append_conf('postgresql.conf', "log_error_verbosity = verbose\nlisten_addresses = '127.0.0.1'");
-$node->append_conf('pg_hba.conf', 'host all all 127.0.0.1/32 trust');
+$node->append_conf('postgresql.conf', "log_error_verbosity = verbose\nlisten_addresses = '127.0.0.1, ::1'");
+$node->append_conf('pg_hba.conf', "host all all 127.0.0.1/32 trust\nhost all all ::1/128 trust");
 $node->start;
 $node->safe_psql('postgres', 'CREATE ROLE owner LOGIN NOSUPERUSER; CREATE DATABASE app OWNER owner; CREATE ROLE other LOGIN');
 my $grant = 'GRANT EXECUTE ON FUNCTION zk_fence_check(text, bigint), zk_fence_guard() TO owner, other';
@@ -145,6 +145,12 @@ like(as('owner', q{SELECT zk_fence_check('told', 49)}), qr/process \d+, client 1
 like(as('monitor', q{SELECT zk_fence_check('told', 49)}), qr/process \d+, client 127\.0\.0\.1\.$/m, 'and pg_read_all_stats');
 superuser(q{CREATE FUNCTION public.stale() RETURNS void SECURITY DEFINER RETURN zk_fence_check('told', 49)});
 like(as('other', 'SELECT public.stale()'), qr/process \d+\.$/m, "a superuser's function does not tell it either");
+SKIP:
+{
+	skip 'no IPv6 on the loopback interface', 1 unless log_since($node, 0) =~ /listening on IPv6 address "::1"/;
+	$node->psql('app', q{SELECT zk_fence_check('six', 50)}, connstr => "host=::1 port=$port dbname=app user=owner");
+	is(superuser(q{SELECT client FROM zk_fence WHERE resource = 'six'}), '::1', 'a mark has the address of an IPv6 client too');
+}
 $_->quit foreach $session, $other;
 $node->safe_psql('app', q{DROP OWNED BY owner});
 $node->safe_psql('postgres', q{ALTER DATABASE app OWNER TO CURRENT_USER; DROP ROLE owner});
