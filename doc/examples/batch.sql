@@ -9,7 +9,7 @@
 --
 -- Earlier steps stay committed after a failure, so each step must be safe to repeat. For that
 -- reason the table "statement" has a key on account and day. That day comes from the clock, so a run after
--- midnight writes the next day's rows. A scheduled job avoids that; see "The day of a late tick" in doc/job-rules.md.
+-- midnight writes the next day's rows. A scheduled job avoids that; see "Late ticks" in doc/job-rules.md.
 
 \set ON_ERROR_STOP on
 \set QUIET on
