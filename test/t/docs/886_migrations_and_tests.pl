@@ -1,4 +1,5 @@
-# The schema migrations and the test databases of doc/applications.md work as described.
+# The schema migrations and the test databases of doc/applications.md work as described, also in a program that was
+# ported from advisory locks. A tool that compares schemas works with the exclusions of doc/fencing-rules.md.
 #
 # Either coordinator will do.
 
@@ -51,6 +52,50 @@ my @tests = map { ZkTest::Session->new($node, user => 'app', database => $_) } q
 like($tests[0]->query(q{SELECT zk_lock_acquire('invoices')}), qr/^\d+$/, 'it has the extension and the grants');
 is($tests[1]->query(q{SELECT zk_lock_try_acquire('invoices')}), '', 'the databases share a name');
 like($_->query("BEGIN; $block{'test-names'}"), qr/^\d+$/, 'with the prefix, each has its own lock') foreach @tests;
+
+# A migration clears search_path while its tool holds the lock, as each file from pg_dump does.
+my ($schema) = slurp_file('doc/applications.md') =~ /`(\w+\.)zk_lock_release`/ or die 'no qualified call';
+my ($tool, $next_tool) = @tests;
+$_->query('COMMIT') foreach @tests;
+like($tool->query("SELECT ${schema}zk_lock_acquire(42::text, 'write')"), qr/^\d+$/, 'a ported tool takes its lock');
+$tool->query(q{SELECT set_config('search_path', '', false)});
+like($tool->query(q{SELECT zk_lock_release('42', 'write')}), qr/ERROR:  42883/, 'a release without the schema fails');
+is($next_tool->query(q{SELECT zk_lock_try_acquire('42', 'write')}), '', 'and the connection keeps the lock');
+is($tool->query("SELECT ${schema}zk_lock_release('42', 'write')"), 't', 'the qualified release succeeds');
+like($next_tool->query(q{SELECT zk_lock_acquire('42', 'write')}), qr/^\d+$/, 'and the lock passes on');
+
+# As the owner of a database, drops what a tool finds in the schema public and does not exclude.
+sub drop_all_but
+{
+	my ($excluded) = @_;
+	return $next_tool->query(<<"END");
+CREATE TABLE old_item ();
+CREATE VIEW old_report AS SELECT;
+DO \$\$
+DECLARE
+	one record;
+BEGIN
+	FOR one IN SELECT table_name, replace(table_type, 'BASE ', '') AS kind FROM information_schema.tables
+		WHERE table_schema = 'public' AND table_name !~ '$excluded'
+	LOOP
+		EXECUTE format('DROP %s %I', one.kind, one.table_name);
+	END LOOP;
+END \$\$
+END
+}
+
+my ($prefix) = slurp_file('doc/fencing-rules.md') =~ /^Exclude all objects whose names begin with `(\w+)`/m
+  or die 'no exclusion';
+like(drop_all_but('^zk_fence$'), qr/ERROR:  2BP01/, 'a tool that excludes only zk_fence fails at a view');
+$next_tool->query('DROP TABLE old_item; DROP VIEW old_report');
+is(drop_all_but("^$prefix"), '', 'with the exclusion of the manual, it succeeds');
+is($next_tool->query(q{SELECT to_regclass('old_item'), to_regclass('old_report')}), '|', 'and applies its changes');
+like($next_tool->query(q{SELECT zk_fence_check('42', zk_fencing_token('42')); SELECT resource FROM zk_fence_remote}), qr/^42\z/m,
+	"zklock's view and table still work");
+
+sql($node, 'DROP EXTENSION zklock; CREATE SCHEMA zk; CREATE EXTENSION zklock SCHEMA zk', 'test_2');
+sql($node, q{SELECT zk.zk_grant('app', 'fence')}, 'test_2');
+is(drop_all_but('^$'), '', 'with the extension in a separate schema, the tool needs no exclusion');
 
 $_->quit foreach $app, @tests;
 $node->stop;
