@@ -44,6 +44,8 @@ static const struct config_enum_entry wait_classes[] = {
 	{"Extension", PG_WAIT_EXTENSION, false},
 	{"Lock", PG_WAIT_LOCK, false},
 	{"Client", PG_WAIT_CLIENT, false},
+	{"IPC", PG_WAIT_IPC, false},
+	{"Timeout", PG_WAIT_TIMEOUT, false},
 	{"IO", PG_WAIT_IO, false},
 	{NULL, 0, false}
 };

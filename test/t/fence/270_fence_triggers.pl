@@ -58,6 +58,13 @@ foreach my $case (
 		"$expected|0", "$statement fires these triggers, as the owner");
 }
 
+# The caller must not choose what the names in the owner's code mean.
+$keeper->query(<<'END');
+CREATE OR REPLACE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN RAISE NOTICE 'path: %', current_setting('search_path'); RETURN NULL; END $$
+END
+like($caller->query(q{BEGIN; SELECT zk_fence_check('job', 6); ROLLBACK}), qr/path: pg_catalog, pg_temp$/m, "a trigger does not get the caller's search_path");
+
 # Each body runs in an AFTER row trigger.
 $keeper->query("DROP TRIGGER $_ ON zk_fence") foreach qw(before_row statement deferred may_defer of_tick when_nine);
 $caller->query(q{SELECT zk_fence_once('job', '2020-01-01Z', 5), zk_fence_check('other', 5)});

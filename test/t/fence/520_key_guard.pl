@@ -174,10 +174,12 @@ sub test_keys
 
   SKIP:
 	{
-		skip 'this PostgreSQL has no ICU', 1 unless must(q{SELECT count(*) FROM pg_collation WHERE collprovider = 'i'});
+		skip 'this PostgreSQL has no ICU', 2 unless must(q{SELECT count(*) FROM pg_collation WHERE collprovider = 'i'});
 		set_up(q{CREATE COLLATION loose (provider = icu, locale = 'und', deterministic = false)});
 		must("CREATE TABLE orders (tenant text COLLATE loose, day int); $guard");
 		is(outcome($insert, 1), '42804', "$side: a nondeterministic collation");
+		must('ALTER TABLE orders ALTER tenant TYPE text COLLATE "C"');
+		is(outcome($insert, 1), 'ok', "$side: a key that no longer has that collation");
 	}
 
 	set_up($table, 'INSERT INTO orders VALUES (NULL, 2);', $guard);

@@ -7,10 +7,11 @@ use strict;
 use warnings;
 
 use Test::More;
+use ZkTarget qw(create_database install_target);
 use ZkTest;
 
 my $zk = coordinator(tick => 500)->start;
-my $node = zk_server('a', $zk);
+my $node = zk_server('a', $zk, conf => "wal_level = logical\nmax_wal_senders = 1");
 my ($holder, $other) = map { ZkTest::Session->new($node) } 1, 2;
 my $missing = qr/ERROR:  ZK004/;
 
@@ -52,6 +53,7 @@ END
 	$holder->query("SELECT zk_lock_release('$table')");
 	like($holder->query($update->(2)), $missing, "$table: refused after the release");
 	like($holder->query("BEGIN; SELECT zk_xact_lock_acquire('$table', 'read'); " . $update->(2) . '; ROLLBACK'), $missing, "$table: and under a read lock");
+	unlike($holder->query("BEGIN; SELECT zk_xact_lock_acquire('$table', 'read'); $present; ROLLBACK"), qr/ERROR/, "$table: a reader can present a writer's token");
 	is(sql($node, "SELECT id, n FROM $table ORDER BY 1"), "0|0\n1|1\n2|5\n9|0\n103|0", "$table: only the accepted writes are there");
 }
 
@@ -69,5 +71,20 @@ is($holder->query('UPDATE parent SET id = 2; SELECT id FROM child'), 2, q{and pa
 like($holder->query('REFRESH MATERIALIZED VIEW touching'), $missing, q{an owner's code cannot use the token of the role that maintains its object});
 
 $_->quit foreach $holder, $other;
+
+# A subscription sets all columns. A managed target cannot see that, and must recognize the apply worker.
+sql($node, 'CREATE ROLE owner LOGIN');
+install_target($node, create_database($node, 'managed'));
+sql($node, 'CREATE TABLE inbox (n int PRIMARY KEY, token bigint); INSERT INTO inbox VALUES (1, 8)', $_) foreach qw(postgres managed);
+sql($node, $_) foreach 'CREATE PUBLICATION p FOR TABLE inbox', q{SELECT pg_create_logical_replication_slot('s', 'pgoutput')};
+my $publisher = $node->connstr('postgres') =~ s/'//gr;
+sql($node, <<"END", 'managed');
+CREATE TRIGGER guard BEFORE UPDATE ON inbox FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('inbox', 'token');
+ALTER TABLE inbox ENABLE ALWAYS TRIGGER guard;
+CREATE SUBSCRIPTION s CONNECTION '$publisher' PUBLICATION p WITH (copy_data = false, create_slot = false)
+END
+sql($node, 'UPDATE inbox SET n = 2');
+ok($node->poll_query_until('managed', 'SELECT n = 2 FROM inbox'), "a subscription's UPDATE passes in a managed target");
+
 $node->stop;
 done_testing();

@@ -145,6 +145,8 @@ like(as('owner', q{SELECT zk_fence_check('told', 49)}), qr/process \d+, client 1
 like(as('monitor', q{SELECT zk_fence_check('told', 49)}), qr/process \d+, client 127\.0\.0\.1\.$/m, 'and pg_read_all_stats');
 superuser(q{CREATE FUNCTION public.stale() RETURNS void SECURITY DEFINER RETURN zk_fence_check('told', 49)});
 like(as('other', 'SELECT public.stale()'), qr/process \d+\.$/m, "a superuser's function does not tell it either");
+is(superuser(q{BEGIN; SELECT zk_fence_check('told', 51); SELECT client IS NULL FROM zk_fence WHERE resource = 'told'; ROLLBACK}), "\nt",
+	"a mark does not keep its predecessor's address");
 SKIP:
 {
 	skip 'no IPv6 on the loopback interface', 1 unless log_since($node, 0) =~ /listening on IPv6 address "::1"/;
