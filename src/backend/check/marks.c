@@ -75,9 +75,10 @@ check_columns(ZklCheck *check)
 		const char *hint = psprintf("Drop the column, and make a new dump: ALTER TABLE %s DROP COLUMN %s;",
 									table, column);
 
-		/* This column can be the missing one, and then has data that must stay. */
+		/* A renamed column has data that must stay. */
 		if (zkl_check_value(row, 2)[0] == 't')
-			hint = "The table also lacks one of the extension's columns. If that was renamed, give it its former name again.";
+			hint = "The table also lacks one of the extension's columns. "
+				"If that was renamed, give it its former name again.";
 		warn(check, table, psprintf("The column %s is not the extension's, " LOSES_MARKS, column), hint);
 	}
 }

@@ -102,7 +102,8 @@ ok(restores(), 'other changes: the dump has the mark and the tick');
 # its chunks: by default, with the schema and the prefix of the user's choice, and after a rename.
 my @chunks = qw(_timescaledb_internal._hyper_1_1_chunk other.readings_2_chunk _timescaledb_internal.renamed);
 my $guard = q{EXECUTE FUNCTION "Z k".zk_fence_guard('import')};
-my $hypertable = join ';', 'CREATE SCHEMA _timescaledb_internal', 'CREATE TABLE reading (n int)',
+my $hypertable = join ';', 'CREATE SCHEMA _timescaledb_catalog', 'CREATE SCHEMA _timescaledb_internal',
+  'CREATE TABLE reading (n int)',
   map { "CREATE TABLE $_ () INHERITS (reading)" } @chunks;
 foreach my $events ('INSERT', 'INSERT OR UPDATE OR DELETE OR TRUNCATE')
 {
@@ -113,7 +114,11 @@ foreach my $events ('INSERT', 'INSERT OR UPDATE OR DELETE OR TRUNCATE')
 change("$hypertable; CREATE TRIGGER guard BEFORE TRUNCATE ON reading $guard");
 is(findings(q{hint ~ 'CREATE TRIGGER guard BEFORE TRUNCATE'}, 'changed'), "t\nt\nt", 'a guard for TRUNCATE can be copied');
 
+change("$hypertable; DROP SCHEMA _timescaledb_catalog; CREATE TRIGGER guard BEFORE INSERT OR TRUNCATE ON reading $guard");
+is(findings(q{hint ~ 'CREATE TRIGGER guard BEFORE INSERT'}, 'changed'), "t\nt\nt", 'without TimescaleDB, no table is a chunk');
+
 change(<<"END");
+CREATE SCHEMA _timescaledb_catalog;
 CREATE TABLE parent (n int);
 CREATE TABLE child () INHERITS (parent);
 CREATE TABLE parted (n int) PARTITION BY LIST (n);
@@ -122,6 +127,10 @@ CREATE TRIGGER guard BEFORE INSERT OR TRUNCATE ON parent $guard;
 CREATE TRIGGER guard BEFORE INSERT OR TRUNCATE ON parted $guard
 END
 is(findings(q{hint ~ 'CREATE TRIGGER guard BEFORE INSERT'}, 'changed'), "t\nt", 'a child and a partition get a copy');
+
+sql($node, 'REVOKE pg_read_all_data FROM watcher');
+change('GRANT USAGE ON SCHEMA "Z k" TO watcher; REVOKE SELECT ON pg_namespace FROM PUBLIC');
+is(findings('detail', 'changed'), '', 'no check needs to read pg_namespace');
 
 $node->stop;
 done_testing();

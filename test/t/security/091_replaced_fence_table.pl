@@ -45,7 +45,7 @@ like($session->query(q{SELECT old.zk_fence_check('y', 3)}), qr/ERROR:  42P01: ta
 like(($node->psql('app', q{SELECT old.zk_fence_check('y', 3)}))[2], qr/table zk_fence is missing/, 'nor for a superuser');
 is(is_superuser(), 'f', 'whose rights it does not get');
 $session->query('DROP TABLE old.zk_fence');
-like($session->query(q{SELECT old.zk_fence_check('y', 3)}), qr/ERROR:  42P01: table zk_fence is missing/, 'none at all');
+like($session->query(q{SELECT old.zk_fence_check('y', 3)}), qr/ERROR:  42P01: table zk_fence is missing.*HINT:  If the table was moved or renamed, undo that/s, 'none at all');
 superuser('ALTER TABLE old.moved RENAME TO zk_fence');
 is($session->query(q{SELECT old.zk_fence_check('y', 3)}), '', 'and back');
 $session->query('DROP SCHEMA public CASCADE; ALTER SCHEMA old RENAME TO public');
