@@ -267,11 +267,13 @@ static const Case refusals[] = {
 	},
 	{
 		"PgDog, no TLS: wrong password (source)",
-		HOST "FATAL:  28000: password for user \"backup\" and database \"jobs\" is wrong, or the database does not exist\n"
+		HOST "FATAL:  28000: password for user \"backup\" and database \"jobs\" is wrong, "
+		"or the database does not exist\n"
 	},
 	{
 		"PgDog, TLS required: wrong password (source)",
-		HOST "FATAL:  28000: password for user \"backup\" and database \"jobs\" is wrong, or the database does not exist\n"
+		HOST "FATAL:  28000: password for user \"backup\" and database \"jobs\" is wrong, "
+		"or the database does not exist\n"
 		HOST "FATAL:  08004: only TLS connections are allowed\n"
 	},
 };
