@@ -67,6 +67,7 @@ sub unnamed_after
 is(unnamed_after($_), 'kept', "the caller's connection stays: $_") foreach
   q{SELECT dblink_connect('archive') FROM fresh},
   q{SELECT CASE WHEN random() < 0 THEN dblink_connect_u('archive') END},
+  q{SELECT dblink_exec('SET a.b = 1')},
   q{EXPLAIN SELECT dblink_connect('archive')},
   q{SELECT dblink_connect((SELECT NULL WHERE random() < 2))},
   q{SELECT dblink_connect_u('no_option=1')};

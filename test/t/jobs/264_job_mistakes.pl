@@ -32,6 +32,12 @@ like(run($_), qr/ERROR:  22023: every must be an interval, not the cron expressi
 like($session->query('/* comment */ ' . call(q{'*/5 * * * *', '2020-01-01', 'UTC'})), qr/ERROR:  22023/, 'after a comment');
 like($session->query('DO $$ DECLARE o text; t timestamptz; BEGIN ' . call(q{'*/5 * * * *', '2020-01-01', 'UTC', outcome => o, tick => t}) . '; END $$'),
 	qr/ERROR:  22023/, 'in PL/pgSQL');
+sql($node, <<'END');
+CREATE FUNCTION zone_after(command text) RETURNS text LANGUAGE plpgsql AS $$
+BEGIN EXECUTE command; RETURN 'UTC'; EXCEPTION WHEN undefined_object THEN RETURN 'UTC'; END $$
+END
+like(run("'*/5 * * * *', '2020-01-01', zone_after('$_')"), qr/ERROR:  22023: every must be/, "after an argument that runs $_")
+  foreach 'RESET work_mem', 'RESET missing';
 like(run("$_, '2020-01-01', 'UTC'"), qr/\Adone/, "every => $_ is accepted") foreach q{/* * */ '5 min'}, q{5 * interval '1 min'}, q{'@ 1 day'};
 
 like(run("'1 day', $_"), qr/WARNING:  01000: the time zone in first_at .* is ignored.*^done/ms, "a contradicting zone: $_")
