@@ -29,6 +29,14 @@ sub logged
 
 my $first_session = members($zk, 'a');
 
+# The first lease of a ZooKeeper session counts from the handshake, and can end only 0.6 s before the expiry. Wait
+# until it counts from the heartbeats, which leaves room for a try of 900 ms; see zookeeper/lease.h.
+unless (on_etcd())
+{
+	poll_until(sub { sql($node, q{SELECT lease_left < '3.6 s' FROM zk_session}) eq 't' })
+	  // die 'the lease still counts from the handshake';
+}
+
 # One lapse, seen from all sides.
 {
 	my $idle = ZkTest::Session->new($node);
