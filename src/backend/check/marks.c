@@ -13,16 +13,16 @@
 #include "postgres.h"
 
 #include "backend/check/check.h"
+#include "backend/fence/mark.h"
 
 #define LOSES_MARKS "so the restore of a dump fails to load the marks and ticks."
 
 /* The table whose rows the extension has registered for dumps, and the names of its own columns. */
 static const char with_marks[] =
 "WITH marks AS ( "
-"SELECT c.oid, relname, relnamespace, relrowsecurity, extnamespace, "
-"'{resource,token,advanced_at,presented_by,username,client,lower_xid,tick}'::name[] AS own "
+"SELECT c.oid, relname, relnamespace, relrowsecurity, extnamespace, '%s'::name[] AS own "
 "FROM pg_extension JOIN pg_class c ON c.oid = ANY (extconfig) WHERE extname = 'zklock' "
-") ";
+") %s";
 
 /* The table, whether it is in its place, that place, and whether row-level security is enabled. */
 static const char describe_table[] =
@@ -39,6 +39,13 @@ static const char other_columns[] =
 "FROM marks JOIN pg_attribute ON attrelid = marks.oid "
 "WHERE attnum > 0 AND NOT attisdropped AND attgenerated = '' AND attname <> ALL (own) ORDER BY attnum";
 
+/* Runs a query that reads "marks", and returns the number of rows. */
+static int
+query_marks(const char *query)
+{
+	return zkl_check_query(psprintf(with_marks, zkl_mark_column_names(), query));
+}
+
 static void
 warn(ZklCheck *check, const char *table, const char *detail, const char *hint)
 {
@@ -50,7 +57,7 @@ check_table(ZklCheck *check)
 {
 	const char *table;
 
-	if (zkl_check_query(psprintf("%s %s", with_marks, describe_table)) == 0)
+	if (query_marks(describe_table) == 0)
 		return;
 	table = zkl_check_value(0, 0);
 	if (zkl_check_value(0, 1)[0] == 'f')
@@ -66,7 +73,7 @@ check_table(ZklCheck *check)
 static void
 check_columns(ZklCheck *check)
 {
-	int			nrows = zkl_check_query(psprintf("%s %s", with_marks, other_columns));
+	int			nrows = query_marks(other_columns);
 
 	for (int row = 0; row < nrows; row++)
 	{
