@@ -131,6 +131,8 @@ is(findings(q{hint ~ 'CREATE TRIGGER guard BEFORE INSERT'}, 'changed'), "t\nt", 
 sql($node, 'REVOKE pg_read_all_data FROM watcher');
 change('GRANT USAGE ON SCHEMA "Z k" TO watcher; REVOKE SELECT ON pg_namespace FROM PUBLIC');
 is(findings('detail', 'changed'), '', 'no check needs to read pg_namespace');
+sql($node, 'REVOKE EXECUTE ON FUNCTION to_regnamespace, to_regclass, to_regproc FROM PUBLIC', 'changed');
+is(findings('detail', 'changed'), '', 'no check needs the functions that look up names');
 
 $node->stop;
 done_testing();
