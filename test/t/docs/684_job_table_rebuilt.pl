@@ -25,6 +25,7 @@ CREATE TABLE entry (amount bigint);
 SQL
 link_ledger($node, $ledger);
 my ($caller, $operator, $gate) = map { ZkTest::Session->new($node) } 1 .. 3;
+my ($reader, $rebuilder) = map { ZkTest::Session->new($ledger) } 1 .. 2;
 
 my %emptying = (
 	'ALTER TABLE' => 'ALTER TABLE orders ALTER amount TYPE int USING amount + 0',
@@ -64,6 +65,22 @@ sub begin_attempt
 	return;
 }
 
+# Lets a command end during an attempt. It begins before the attempt, because REPACK first waits for all
+# transactions that have written. A reader holds it back.
+sub rebuild_during_attempt
+{
+	my ($mode, $command) = @_;
+	$reader->query('BEGIN; LOCK orders IN ACCESS SHARE MODE');
+	$rebuilder->send($command);
+	$ledger->poll_query_until('postgres', q{SELECT count(*) = 1 FROM pg_locks WHERE relation = 'orders'::regclass AND NOT granted})
+	  or die 'the command does not wait for the reader';
+	begin_attempt($mode);
+	$reader->query('COMMIT');
+	my $printed = $rebuilder->wait;
+	die "$command: $printed" if $printed ne '';
+	return;
+}
+
 # Returns what the call has printed, without its tick, and the sum that it has written.
 sub result
 {
@@ -85,8 +102,7 @@ foreach my $mode (sort keys %call)
 	my %command = (%emptying, %harmless);
 	foreach my $name (sort keys %command)
 	{
-		begin_attempt($mode);
-		sql($ledger, $command{$name});
+		rebuild_during_attempt($mode, $command{$name});
 		is(finish_attempt(), $harmless{$name} ? 'done 107' : 'done 0', "$mode: the sum after $name during an attempt");
 	}
 
@@ -108,6 +124,6 @@ foreach my $mode (sort keys %call)
 	}
 }
 
-$_->quit foreach $caller, $operator, $gate;
+$_->quit foreach $caller, $operator, $gate, $reader, $rebuilder;
 $_->stop foreach $node, $ledger;
 done_testing();
