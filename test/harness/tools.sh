@@ -2,10 +2,20 @@
 #
 # tools.sh - check for the programs and libraries that a run needs, wherever they came from.
 #
-# Sourced after lib.sh. The caller has set PGCONFIG.
+# The checks need lib.sh, and PGCONFIG must be set.
 
 # Succeed if the server of a ZooKeeper is installed where ZkEnsemble.pm looks for it.
 zkl_has_zookeeper() { [ -n "${ZKLOCK_ZOOKEEPER_CLASSPATH:-}" ] || [ -e /usr/share/java/zookeeper.jar ]; }
+
+# zkl_use_recommended_zookeeper COMMAND...: replace this process with COMMAND under test/long/recommended.
+# Do nothing if the coordinator is etcd, or if ZKLOCK_ZOOKEEPER_CLASSPATH already names a ZooKeeper.
+#
+# This is for long runs of random faults. Debian 12's ZooKeeper can lose writes under them, and ticks then
+# run again. The current directory must be the root of the checkout.
+zkl_use_recommended_zookeeper() {
+	[ "${ZKLOCK_COORDINATOR:-zookeeper}" = zookeeper ] || return 0
+	[ -n "${ZKLOCK_ZOOKEEPER_CLASSPATH:-}" ] || exec test/long/recommended "$@"
+}
 
 # Print the version of etcd, or nothing if there is no etcd.
 zkl_etcd_version() {
