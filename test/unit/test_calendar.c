@@ -35,6 +35,16 @@ offset_at(int64_t instant, void *zone, int64_t *until)
 	return instant >= 9 * DAY && zone != NULL ? *(int64_t *) zone : 0;
 }
 
+/* This zone is one hour ahead of UTC until the instant *zone, and then goes back to UTC. */
+static int64_t
+offset_until(int64_t instant, void *zone, int64_t *until)
+{
+	int64_t		change = *(int64_t *) zone;
+
+	*until = instant < change ? change : ZKL_CALENDAR_NEVER;
+	return instant < change ? HOUR : 0;
+}
+
 static ZklCalendar
 calendar_of(int32_t months, int32_t days, int64_t elapsed, int64_t first_at)
 {
@@ -140,6 +150,23 @@ test_cron_clock_changes(void)
 	CHECK_INT(zkl_calendar_next(&fixed, change - HOUR), change + HOUR / 2, "a repeated fixed time is the second one");
 	CHECK_INT(zkl_calendar_next(&wild, change - HOUR), change - HOUR / 2, "a repeated time with * is the first one");
 	CHECK_INT(zkl_calendar_next(&wild, change), change + HOUR / 2, "and the second one");
+}
+
+/* The clocks go back near the last tick of the year 9999. */
+static void
+test_cron_last_tick(void)
+{
+	int64_t		tick = date(9999, 11, 1) + 5 * HOUR;
+	int64_t		change;
+	ZklCalendar calendar = cron_calendar("0 5 1 11 *", 0);
+	int			wrong = 0;
+
+	calendar.offset_at = offset_until;
+	calendar.zone = &change;
+	for (change = tick - 3 * DAY; change <= tick; change += HOUR / 2)
+		wrong += !zkl_calendar_has_tick(&calendar, tick) || zkl_calendar_latest(&calendar, INT64_MAX) != tick ||
+			zkl_calendar_next(&calendar, tick) != ZKL_CALENDAR_NEVER;
+	CHECK_INT(wrong, 0, "the last tick is found after the clocks have gone back");
 }
 
 static void
@@ -266,6 +293,7 @@ main(void)
 	test_months();
 	test_zones();
 	test_cron_clock_changes();
+	test_cron_last_tick();
 	test_cron_search();
 	test_plans(calendar_of(0, 0, HOUR, 0));
 	test_plans(cron_calendar("@hourly", 0));

@@ -43,6 +43,7 @@ like(answer($node, "SELECT zk_schedule_ticks($_->[0])"), $_->[1], $_->[0])
   [ q{'@daily', 'CET', now(), 1}, qr/22023: invalid time zone/ ], [ q{'@daily', 'UTC', 'infinity', 1}, qr/22023/ ],
   [ q{'@daily', 'UTC', now(), -1}, qr/22023/ ], [ q{NULL, 'UTC', now(), 1}, qr/22004/ ], [ q{'@daily', 'UTC', now(), NULL}, qr/22004/ ],
   [ q{'@daily', 'UTC', now(), 0}, qr/\A\z/ ], [ q{'@daily', 'UTC', '9999-12-30', 5}, qr/\A9999-12-31 00:00:00\+00\z/ ],
+  [ q{'0 5 1 11 *', 'Europe/Berlin', '9999-11-01 03:30+00', 5}, qr/\A9999-11-01 04:00:00\+00\z/ ],
   [ q{'@daily', 'UTC', '294276-01-01', 5}, qr/\A\z/ ], [ q{'@daily', 'UTC', '4713-01-01 BC', 1}, qr/\A0001-01-01 00:00:00\+00\z/ ];
 
 # PostgreSQL computes both rules for clock changes in its own way.

@@ -211,12 +211,18 @@ next_cron_tick(const ZklCalendar *calendar, int64_t from)
 	for (int64_t start = from - MAX_SHIFT; start < best && start < ZKL_CALENDAR_END + MAX_SHIFT; start = change)
 	{
 		int64_t		offset = calendar->offset_at(start, calendar->zone, &change);
-		int64_t		match = next_match(cron, (start > from ? start : from) + offset);
+		int64_t		begin = zkl_later(start, from);
+		int64_t		match = next_match(cron, begin + offset);
 		int64_t		end = change;
 		int64_t		unused;
 
 		if (match == ZKL_CALENDAR_NEVER)
+		{
+			/* A near clock change can lead back to the last match. */
+			if (change <= begin + MAX_SHIFT)
+				continue;
 			break;
+		}
 		if (cron->fixed_time && change != ZKL_CALENDAR_NEVER)
 			end += calendar->offset_at(change, calendar->zone, &unused) - offset;
 		if (match - offset < end && match - offset < best)
