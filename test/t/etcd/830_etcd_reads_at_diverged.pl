@@ -70,6 +70,11 @@ like($claimant->query(q{SELECT zk_tick_claim('starting', '2020-01-01')}), qr/ZK0
 is($claimant->query(q{SELECT zk_tick_done('ending')}), 't', 'a tick ends');
 is(sql($witness, q{SELECT zk_tick_last('ending') = '2020-01-01'}), 't', 'and the majority records that');
 
+# The majority overtakes member 3. A lower revision at the next member would end the session, so that the
+# waiters would queue anew, whatever they have read.
+write_except_on_third("/ahead$_") foreach 1, 2;
+my $session = sql($node, 'SELECT session_id FROM zk_session');
+
 shut_out($etcd, 1, 2);
 $etcd->proxy(1, 'pass');
 await_session(q{trouble NOT LIKE '%} . ($etcd->hosts(2) =~ s{.*/}{}r) . q{%'});
@@ -84,6 +89,7 @@ like(sql($node, q{SELECT zk_lock_acquire('free')}), qr/^\d+$/, 'a good member gr
 two_heartbeats();
 is(granted(), '', 'but not to the waiters that were first at the diverged one');
 answer_becomes($node, 'SELECT count(*) FROM zk_locks WHERE ahead = 1', 4, 'they have read their queues again');
+is(sql($node, 'SELECT session_id FROM zk_session'), $session, 'in the same session');
 
 $etcd->delete($_) foreach @holders;
 like($waiter{$_}->wait, qr/^\d+$/m, "$_: granted after the release") foreach sort keys %waiter;
