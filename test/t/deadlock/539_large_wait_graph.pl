@@ -34,7 +34,7 @@ sub start_waiter
 my @waiters = map { start_waiter('1 h') } 1 .. 420;
 answer_becomes($node, q{SELECT count(*) FROM zk_locks WHERE state = 'waiting' AND ahead > 0}, 420, '420 holders wait');
 push @waiters, map { start_waiter('10 ms') } 1 .. 3;
-my $report = qr/wait-for graph is too large to publish completely\n.*DETAIL:  [1-9]\d* waits are not visible/;
+my $report = qr/wait-for graph is too large to publish completely\n.*DETAIL:  [1-9]\d* (?:wait is|waits are) not visible/;
 ok(defined poll_until(sub { log_since($node, 0) =~ $report }), 'the log says that some waits are not published');
 answer_becomes($node, 'SELECT count(*) FROM zk_waits()', 423, 'zk_waits() has all of them');
 
