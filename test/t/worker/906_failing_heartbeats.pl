@@ -30,6 +30,16 @@ sub recover
 	return defined poll_until(sub { session(q{lease_left > '0' AND trouble IS NULL}) eq 't' });
 }
 
+# Wait until the worker has noticed a lapse, and has finished that turn of its loop. lease_left cannot tell
+# that, because it reaches zero by the clock, before the worker wakes.
+sub await_lapse
+{
+	my ($start) = @_;
+	my $wait = '(SELECT wait_event_type FROM pg_stat_activity WHERE pid = worker_pid)';
+	poll_until(sub { log_since($node, $start) =~ /zklock: (?:lease lapsed|.* session \S+ ended)/ }) // die 'no lapse';
+	return poll_until(sub { session($wait) eq 'Extension' }) // die 'the worker does not sleep';
+}
+
 # A slow machine can lose the lease twice, which is a reason for the report.
 sub is_harmless
 {
@@ -62,9 +72,9 @@ my %faults = on_etcd()
 foreach my $fault (sort keys %faults)
 {
 	recover();
-	my $losses = session('lapses + expiries');
+	my $start = -s $node->logfile;
 	$zk->proxy(1, @$_) foreach ['repeat'], $faults{$fault};
-	poll_until(sub { session("lease_left = '0' OR lapses + expiries > $losses") eq 't' }) // die "no lapse: $fault";
+	await_lapse($start);
 
 	# That is long enough for a new lease or session, and for its loss.
 	my $until = time + 2 * TIMEOUT;
