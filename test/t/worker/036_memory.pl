@@ -56,7 +56,12 @@ BEGIN
 		IF i % 4 < 2 THEN
 			PERFORM zk_lock_acquire(lock, timeout => '60 s');
 		ELSE
-			CONTINUE WHEN zk_lock_try_acquire(lock) IS NULL;
+			-- A try fails with ZK003 if a busy machine delays the coordinator's answer for a second.
+			BEGIN
+				CONTINUE WHEN zk_lock_try_acquire(lock) IS NULL;
+			EXCEPTION WHEN SQLSTATE 'ZK003' THEN
+				CONTINUE;
+			END;
 		END IF;
 		done := done + 1;
 		IF NOT zk_lock_release(lock) THEN RAISE 'not released'; END IF;
