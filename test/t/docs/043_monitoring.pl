@@ -65,6 +65,9 @@ my %expected = (
 );
 like(run($block{$_}), $expected{$_} // qr/^$/, "doc/monitoring.md: $_") foreach sort keys %block;
 
+# The exporter leaves out the jobs until the session's first heartbeat.
+$node_b->poll_query_until('postgres', 'SELECT last_heartbeat IS NOT NULL FROM zk_session') or die 'no heartbeat';
+
 # YAML of a simple kind: a query is what is indented below "query: |"
 my $exporter = join "\n", map { slurp_file("$doc/examples/postgres_exporter$_.yml") } '', '_target';
 my @queries = $exporter =~ /^(\w+):\n  query: \|\n((?:    .*\n)+)  metrics:\n((?:    - .*\n)+)/mg;

@@ -41,6 +41,8 @@ sql($second, "SELECT count(zk_tick_reset('own/' || i, '@{[tick(0)]}')) FROM gene
 $second->stop;
 $batch->quit;
 
+# The exporter leaves out the jobs until the session's first heartbeat.
+$node->poll_query_until('postgres', 'SELECT last_heartbeat IS NOT NULL FROM zk_session') or die 'no heartbeat';
 my ($exporter) = slurp_file("$examples/postgres_exporter.yml") =~ /^zklock_jobs:\n  query: \|\n(.*?)^  metrics:/ms;
 my @panels = grep { /zk_cluster_jobs/ } map { $_->{targets}[0]{rawSql} } @{ decode_json(slurp_file("$examples/grafana-dashboard.json"))->{panels} };
 is(sql($node, "SELECT count(*) FROM ($exporter) q"), 1004, 'the exporter lists all tick records');
