@@ -517,8 +517,8 @@ sub node_of
 # ---------------------------------------------------------------------
 # Inside
 
-# Ports below the kernel's ephemeral range (32768 and up) and below those that
-# PostgreSQL's test library picks (49152 and up), in blocks that processes side by side
+# Ports below the kernel's ephemeral range (32768 and up) and above those that
+# ZkTest lets PostgreSQL's test library pick, in blocks that processes side by side
 # do not share unless their ids are a thousand apart; the probe sees the rest. All
 # have five digits, which zkproxy.pl relies on.
 sub _reserve_ports
@@ -530,10 +530,12 @@ sub _reserve_ports
 	{
 		my $first = 20000 + $size * (($$ * 7 + $blocks++ + $try) % 500);
 		my @ports = ($first .. $first + $size - 1);
-		next if grep { !_port_is_free($_) } @ports;
 
 		# The last port stays bound. It keeps other tests out of the block while all nodes are down.
-		push @{ $self->{reserved} }, _port_is_free(pop @ports) // next;
+		# It is tried first, because a probe occupies a port that its owner may be about to open again.
+		my $guard = _port_is_free(pop @ports) // next;
+		next if grep { !_port_is_free($_) } @ports;
+		push @{ $self->{reserved} }, $guard;
 		return @ports;
 	}
 	croak 'no free ports';

@@ -65,6 +65,10 @@ my $permit = on_etcd() ? $contender : qr/^_c_$uuid-lease-\d{10}$/;
 # The coordinator's name, as messages have it.
 our $coordinator = on_etcd() ? 'etcd' : 'ZooKeeper';
 
+# PostgreSQL's test library counts up from a random port, and takes any port that is closed. Start it well
+# below the ports of ZkCluster, which are closed while a node is down or a proxy refuses.
+INIT { $PostgreSQL::Test::Cluster::last_port_assigned = 10_200 + int rand 9000; }
+
 sub on_etcd
 {
 	my $choice = $ENV{ZKLOCK_COORDINATOR} || 'zookeeper';
