@@ -16,7 +16,7 @@ use List::Util qw(first);
 use PostgreSQL::Test::Utils qw(slurp_file append_to_file);
 use ZkTest;
 
-our @EXPORT_OK = qw(program promtool firing_alerts);
+our @EXPORT_OK = qw(program promtool wait_for_first_heartbeat firing_alerts);
 
 my %path;
 
@@ -61,14 +61,21 @@ sub series_of
 	return @series;
 }
 
+# The exporter leaves out the jobs until the session's first heartbeat.
+sub wait_for_first_heartbeat
+{
+	my ($node) = @_;
+	$node->poll_query_until('postgres', 'SELECT last_heartbeat IS NOT NULL FROM zk_session') or die 'no heartbeat';
+	return;
+}
+
 # Returns the alerts that fire if the metrics of a server stay as they are for more than six hours. The
 # result maps the name of a job, or '' for the server, to its alerts. Further arguments name the files of queries.
 sub firing_alerts
 {
 	my ($node, @examples) = @_;
 
-	# The exporter leaves out the jobs until the session's first heartbeat.
-	$node->poll_query_until('postgres', 'SELECT last_heartbeat IS NOT NULL FROM zk_session') or die 'no heartbeat';
+	wait_for_first_heartbeat($node);
 	my @series = map { series_of($node, $_) } @examples ? @examples : 'postgres_exporter';
 	my $file = PostgreSQL::Test::Utils::tempdir() . '/rules_test.yml';
 	append_to_file($file, join '', 'rule_files: [' . abs_path('doc/examples/prometheus-rules.yml') . "]\n",

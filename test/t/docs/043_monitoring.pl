@@ -9,7 +9,7 @@ use File::Basename qw(dirname);
 use JSON::PP;
 use PostgreSQL::Test::Utils;
 use Test::More;
-use ZkAlerts qw(promtool);
+use ZkAlerts qw(promtool wait_for_first_heartbeat);
 use ZkJobs qw(link_ledger call_job);
 use ZkTest;
 
@@ -65,8 +65,7 @@ my %expected = (
 );
 like(run($block{$_}), $expected{$_} // qr/^$/, "doc/monitoring.md: $_") foreach sort keys %block;
 
-# The exporter leaves out the jobs until the session's first heartbeat.
-$node_b->poll_query_until('postgres', 'SELECT last_heartbeat IS NOT NULL FROM zk_session') or die 'no heartbeat';
+wait_for_first_heartbeat($node_b);
 
 # YAML of a simple kind: a query is what is indented below "query: |"
 my $exporter = join "\n", map { slurp_file("$doc/examples/postgres_exporter$_.yml") } '', '_target';

@@ -9,6 +9,7 @@ use File::Basename qw(dirname);
 use JSON::PP qw(decode_json);
 use PostgreSQL::Test::Utils qw(slurp_file);
 use Test::More;
+use ZkAlerts qw(wait_for_first_heartbeat);
 use ZkJobs qw(call_job);
 use ZkSchedules qw(job_server tick schedule_hourly run_due job answer);
 use ZkTest;
@@ -41,8 +42,7 @@ sql($second, "SELECT count(zk_tick_reset('own/' || i, '@{[tick(0)]}')) FROM gene
 $second->stop;
 $batch->quit;
 
-# The exporter leaves out the jobs until the session's first heartbeat.
-$node->poll_query_until('postgres', 'SELECT last_heartbeat IS NOT NULL FROM zk_session') or die 'no heartbeat';
+wait_for_first_heartbeat($node);
 my ($exporter) = slurp_file("$examples/postgres_exporter.yml") =~ /^zklock_jobs:\n  query: \|\n(.*?)^  metrics:/ms;
 my @panels = grep { /zk_cluster_jobs/ } map { $_->{targets}[0]{rawSql} } @{ decode_json(slurp_file("$examples/grafana-dashboard.json"))->{panels} };
 is(sql($node, "SELECT count(*) FROM ($exporter) q"), 1004, 'the exporter lists all tick records');
