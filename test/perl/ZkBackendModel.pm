@@ -465,7 +465,7 @@ sub release_old_hold
 	return;
 }
 
-# A new hold goes first, if it covers the old ones. Of two lost modes, "write" goes first.
+# A new hold goes first. A permit does so only if it covers the old ones. Of two lost modes, "write" goes first.
 sub do_release
 {
 	my ($self, $step) = @_;
@@ -476,7 +476,7 @@ sub do_release
 	fail('55000') if @new > 1;
 
 	my $warning;
-	if (@old && (!@new || $self->is_lost($name)))
+	if (@old && (!@new || $name eq SEMAPHORE && $self->is_lost($name)))
 	{
 		$warning = 'ZK001';
 		$self->release_old_hold($name, $old[0]);
