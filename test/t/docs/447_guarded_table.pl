@@ -13,6 +13,7 @@ use ZkTarget qw(start_plain_server create_database install_target run_as);
 use ZkTest;
 
 my %block = named_blocks('doc/fencing.md', 'doc/fencing-rules.md');
+$block{tr/_/-/r} = slurp_file("doc/examples/$_.sql") foreach qw(keys_in_chunks truncate_guards);
 my $zk = coordinator(tick => 2000)->start;
 my $node = zk_server('a', $zk, conf => "zklock.session_timeout = 40s\nzklock.new_directories_per_second = 0");
 sql($node, q{CREATE ROLE owner LOGIN; SELECT zk_grant('owner', 'job'), zk_grant('owner', 'fence')});

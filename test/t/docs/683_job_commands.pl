@@ -131,7 +131,9 @@ is(sql($node{pg2}, q{SELECT count(*) FROM cron.job_run_details WHERE end_time = 
 
 # Another program holds the only account that is due, and commits while the job waits for it.
 sql($ledger, 'UPDATE account SET due = 5 WHERE id = 7');
-paste($_) foreach qw(accounts-guard accounts-job);
+my (undef, $by_key, $for_each_account) = split /^-- \d\..*/m, slurp_file('doc/examples/account_locks.sql');
+sql($ledger, $by_key);
+sql($node{$_}, $for_each_account, 'jobs') foreach qw(pg1 pg2);
 my ($other, $job) = map { session_on($_) } @servers;
 $other->query(<<'END');
 SET ROLE app;
