@@ -634,18 +634,21 @@ sub pass_guard
 	return;
 }
 
-# The guard runs first, and then VALUES, the write and RETURNING.
+# The guard runs first, and then VALUES, the write and RETURNING. A child's guard runs last if it has no token yet.
 sub do_write
 {
 	my ($self, $step) = @_;
-	my $place = $step->{call} ? $step->{place} : '';
+	my ($name, $place) = ($step->{name}, $step->{call} ? $step->{place} : '');
+	my $is_postponed =
+	  ($step->{table} // '') eq 'child' && !$self->held_modes($name) && !defined $self->innermost('presented', $name);
 	my $result = '';
 	local $self->{writing} = 1;
-	$self->pass_guard($step->{name}) if is_guarded($step);
+	$self->pass_guard($name) if is_guarded($step) && !$is_postponed;
 	$result = $self->result_of($step->{call}) if $place eq 'values';
 	$self->{transaction}{written} = 1;
 	push @{ ($self->levels)[-1]{rows} }, $step->{number};
 	$result = $self->result_of($step->{call}) if $place eq 'returning';
+	$self->pass_guard($name) if $is_postponed;
 	return $result;
 }
 
