@@ -63,6 +63,29 @@ foreach my $case (
 is(attempt($on_root, $_), 'ok', "$_ needs no token")
   foreach 'SELECT FROM leaf FOR UPDATE', 'EXPLAIN DELETE FROM leaf', q{COPY leaf TO '/dev/null'}, 'INSERT INTO child VALUES (1)';
 
+# A statement can get its token while it runs. Other statements inside it neither end nor inherit its check.
+sql($node, <<'END');
+CREATE TABLE audit (n int);
+CREATE FUNCTION lock_it() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+	INSERT INTO audit VALUES (1);
+	BEGIN INSERT INTO child VALUES (1), (1); EXCEPTION WHEN unique_violation THEN END;
+	IF TG_ARGV[0] = 'yes' THEN PERFORM zk_xact_lock_acquire('r'); END IF;
+	RETURN NULL;
+END $$;
+END
+my $other_guard = $on_rows =~ s/'r'/'other'/r;
+foreach my $write ('INSERT INTO leaf VALUES (1)', q{COPY leaf FROM '/dev/null'}, 'TRUNCATE leaf')
+{
+	my @outcomes = map {
+		attempt("$on_root $other_guard CREATE TRIGGER a BEFORE INSERT OR TRUNCATE ON leaf EXECUTE FUNCTION lock_it('$_')", $write)
+	} qw(yes no);
+	is("@outcomes", 'ok ZK004', "$write: a trigger can acquire the lock");
+}
+is(attempt($on_root, q{INSERT INTO leaf SELECT 1 FROM zk_xact_lock_acquire('r')}), 'ok', 'so can the statement');
+is(attempt("$on_root DO 'BEGIN INSERT INTO leaf VALUES (1), (1); EXCEPTION WHEN unique_violation THEN END'",
+		'INSERT INTO audit VALUES (1)'), 'ok', 'a failed write leaves no check behind');
+
 my $replica = 'SET LOCAL session_replication_role = replica';
 my $upsert = "$insert ON CONFLICT (id) DO UPDATE SET n = 1";
 my $on_child = $on_rows =~ s/parent/child/r;
@@ -104,6 +127,19 @@ foreach my $case (
 {
 	my ($name, $expected, @statements) = @$case;
 	is(attempt(@statements), $expected, "$name: $expected");
+}
+
+# A driver sends a dump's text as it is, like psql with --command.
+my $load = 'INSERT INTO public.leaf VALUES (1)';
+foreach my $case (
+	[ "the comment before a table's rows", 'ok', $dump, "\n--\n-- Data for Name: leaf\n--\n\n$load" ],
+	[ 'a whole dump', 'ok', "--\r\n-- PostgreSQL database dump\r\n--\r\n$dump; $load" ],
+	[ "another text with a dump's settings", 'ZK004', "-- a note\n$dump; $load" ])
+{
+	my ($name, $expected, @texts) = @$case;
+	my @commands = map { ('-c', $_) } "BEGIN; $on_root", @texts;
+	my (undef, $error) = run_command([ 'psql', '-X', '-v', 'VERBOSITY=verbose', '-d', $node->connstr('postgres'), @commands ]);
+	is(outcome($error), $expected, "$name: $expected");
 }
 
 my $bare = "CREATE TABLE bare (); CREATE TABLE heir (n int) INHERITS (bare); CREATE TRIGGER guard BEFORE DELETE ON bare $call";
