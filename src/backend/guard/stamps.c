@@ -28,6 +28,7 @@
 #include "catalog/catalog.h"
 #include "catalog/pg_class.h"
 #include "common/hashfn.h"
+#include "miscadmin.h"
 #include "parser/parsetree.h"
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
@@ -218,8 +219,9 @@ refuse_stale_snapshot(bool spares_backend_level)
 				 errdetail("This transaction's snapshot is older than the lock, and can miss what the previous holder has committed."),
 				 is_backend_level ?
 				 errhint("Roll back, and repeat the work without the acquire, because the lock stays held. "
-						 "To avoid the error, acquire it before BEGIN.") :
-				 errhint("Repeat the transaction. To avoid the error, use READ COMMITTED, or acquire a backend-level lock before BEGIN.")));
+						 "To avoid the error, acquire it in an earlier transaction.") :
+				 errhint("Use READ COMMITTED, or acquire a backend-level lock in an earlier transaction. "
+						 "A repeated transaction fails again if another holder commits while it waits.")));
 	}
 }
 
@@ -245,10 +247,17 @@ is_shared_data(Oid table)
 	return !IsCatalogRelationOid(table) && get_rel_persistence(table) != RELPERSISTENCE_TEMP;
 }
 
+/* PostgreSQL's check of a foreign key locks the row, and fails by itself if that is missing or was deleted. */
+static bool
+is_key_check(const PlannedStmt *stmt)
+{
+	return InNoForceRLSOperation() && stmt->commandType == CMD_SELECT && stmt->rowMarks != NIL;
+}
+
 void
 zkl_stamps_check_query(const PlannedStmt *stmt, bool has_run)
 {
-	if (stale_lxid != MyProc->ZKL_LXID)
+	if (stale_lxid != MyProc->ZKL_LXID || is_key_check(stmt))
 		return;
 	for (int index = 1; index <= list_length(stmt->rtable); index++)
 	{

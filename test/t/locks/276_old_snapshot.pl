@@ -15,6 +15,9 @@ my $node = zk_server('a', $zk,
 sql($node, <<'END');
 CREATE TABLE invoice (number int);
 CREATE TABLE scratch (n int);
+CREATE TABLE customer (id int PRIMARY KEY);
+INSERT INTO customer VALUES (1), (2);
+CREATE TABLE note (customer int REFERENCES customer);
 CREATE VIEW invoices AS TABLE invoice;
 CREATE FUNCTION issue() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -55,6 +58,12 @@ check("the statement that acquires: $_->[0]", $_->[1], $work, $_->[0])
   [ q{INSERT INTO invoice SELECT (SELECT max(number) + 1 FROM invoice) FROM zk_lock_acquire('a')}, '40001' ],
   [ q{SELECT zk_xact_lock_acquire('a'), max(number) FROM invoice}, '40001' ],
   [ q{SELECT zk_lock_acquire('a') FROM invoice LIMIT 1}, 'ok' ];
+check('the check of a foreign key', 'ok', $work, acquire() . 'INSERT INTO note VALUES (1)');
+check("the program's own FOR KEY SHARE", '40001', $work, acquire() . 'SELECT FROM customer FOR KEY SHARE');
+must($holder, $begin);
+must($former, 'BEGIN;' . acquire() . 'DELETE FROM customer WHERE id = 2; COMMIT');
+is(outcome($holder->query(acquire() . 'INSERT INTO note VALUES (2)')), '40001', 'PostgreSQL refuses a key that was deleted meanwhile');
+must($holder, 'ROLLBACK');
 check('a cursor from before the acquire', '40001', $work, "DECLARE c CURSOR FOR $read;" . acquire() . 'FETCH c');
 check('SERIALIZABLE', '40001', $work, acquire() . $read, 'BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT 1;');
 check('a read-only transaction', '40001', $work, acquire() . $read, 'BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT 1;');
