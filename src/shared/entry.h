@@ -148,6 +148,7 @@ typedef struct ZklEntry
 	int			push_signal;	/* tells the owner of a loss */
 	ZklMode		mode;
 	bool		try;
+	bool		is_brief;		/* the wait soon ends without an error */
 	int			permits;		/* mode PERMIT: how many there may be */
 	char		beside[ZKL_OWN_NODE_SIZE];	/* a downgrade: the write lock's
 											 * saved.contender; else "" */

@@ -281,7 +281,7 @@ read_entry(ZklEntry *entry, const Picture *picture, uint8 *does, ZklWaiter *wait
 		does[procno] |= RELEASING;
 	else if (phase == ZKL_PHASE_HELD && (flags & ZKL_FLAG_LOST) == 0)
 		does[procno] |= HOLDS;
-	if (phase != ZKL_PHASE_WANTED || (flags & ZKL_FLAG_LET_GO) || entry->try ||
+	if (phase != ZKL_PHASE_WANTED || (flags & ZKL_FLAG_LET_GO) || entry->try || entry->is_brief ||
 		entry->beside[0] != '\0' || pg_atomic_read_u32(&entry->queued) == 0)
 		return -1;
 

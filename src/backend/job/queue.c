@@ -16,6 +16,8 @@
 #include "postgres.h"
 
 #include "storage/proc.h"
+#include "utils/timeout.h"
+#include "utils/timestamp.h"
 
 #include "backend/inquire.h"
 #include "backend/job/attempt.h"
@@ -78,14 +80,18 @@ is_worth_waiting(void *argument)
 	return zkl_now() - watch->holder_since < HOLDER_PATIENCE && has_no_new_attempt(watch);
 }
 
-/* The wait must not turn the outcome "busy" into a timeout. */
+/* The wait must not turn the outcome "busy" into a timeout. One statement can call many jobs, so all share the half. */
 static ZklTime
 longest_wait(void)
 {
 	ZklTime		longest = QUEUE_PATIENCE;
 
-	if (StatementTimeout > 0)
-		longest = Min(longest, ZKL_MS(StatementTimeout) / 2);
+	if (get_timeout_active(STATEMENT_TIMEOUT))
+	{
+		long		left = TimestampDifferenceMilliseconds(GetCurrentTimestamp(), get_timeout_finish_time(STATEMENT_TIMEOUT));
+
+		longest = Min(longest, ZKL_MS(left - StatementTimeout / 2));
+	}
 	if (LockTimeout > 0)
 		longest = Min(longest, ZKL_MS(LockTimeout));
 	return longest;

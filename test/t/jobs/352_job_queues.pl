@@ -76,6 +76,18 @@ foreach my $setting ("statement_timeout = '1800ms'", "lock_timeout = '50ms'")
 	answer_becomes($caller, run_due($name, 'SELECT'), 'busy|', "the wait causes no error with $setting");
 	$caller->query('RESET ALL');
 }
+$caller->query("SET statement_timeout = '3s'");
+my $calls = "CALL zk_job_run_due('$name', 'SELECT', outcome => o, tick => t);" x 3;
+is($caller->query("DO \$\$ DECLARE o text; t timestamptz; BEGIN $calls END \$\$"), '', 'several calls share one statement_timeout');
+$caller->query('RESET ALL');
+
+$caller->query(q{SELECT zk_lock_acquire('other')});
+$writer->query(q{SET deadlock_timeout = '10ms'});
+joins_queue($caller, $name, run_due($name, 'SELECT'));
+$writer->send(q{SELECT zk_xact_lock_acquire('other')});
+$caller->wait;
+$caller->query(q{SELECT zk_lock_release('other')});
+like($writer->wait, qr/^\d+$/, 'a holder that waits for the caller is not in a deadlock');
 $writer->query("SELECT zk_lock_release('$name')");
 
 # The wait for one holder takes two seconds.
