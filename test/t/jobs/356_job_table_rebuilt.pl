@@ -99,6 +99,13 @@ foreach my $kind (sort keys %server)
 		tables => $partitioned ];
 }
 
+# Neither the transaction's own changes nor an earlier transaction's reads count.
+my $step = q{SELECT zk_fence_present('extension.zk_fence_remote', '@'); TABLE @.orders; COMMIT};
+is(trial('extension', @$_), 'done 100', "done at once after @$_") foreach
+  [ 'GRANT SELECT ON orders TO PUBLIC', work => "$sum; TRUNCATE \@.orders" ],
+  [ 'VACUUM FULL orders; INSERT INTO orders VALUES (0, 0)', work => "$sum; DELETE FROM \@.orders" ],
+  [ $rewrite, mode => 'retry', before => $step, work => 'INSERT INTO @.entry VALUES (100)' ];
+
 # The rollback of the block releases the table's lock in the target.
 my %caught = (work => 'DO $$ DECLARE n int; BEGIN BEGIN SELECT amount INTO STRICT n FROM @.orders WHERE id = 7; '
 	  . 'EXCEPTION WHEN no_data_found THEN n := 0; END; INSERT INTO @.entry VALUES (100 * n); END $$');
