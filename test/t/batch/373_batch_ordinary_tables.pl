@@ -42,6 +42,10 @@ my %purges = (
 	'a table without a key' => [ $chain =~ s/PRIMARY KEY/UNIQUE/r =~ s/item\)/item (id))/r, series(30, "n, $next") ],
 	'rows that stay do not decide the order' =>
 	  [ $chain, series(200, "n, CASE WHEN n > 40 THEN n - 1 ELSE $next END") ],
+	'nor do references to the next row, beside longer ones to older rows' => [
+		$chain =~ s/\)$/, successor int REFERENCES item)/r,
+		series(30, 'n, CASE WHEN n > 20 THEN n - 20 END, CASE n % 2 WHEN 1 THEN n + 1 END')
+	],
 	'nor does a key that resets' => [
 		$chain =~ s/\)$/, hint int REFERENCES item ON DELETE SET NULL)/r,
 		series(30, 'n, CASE WHEN n = 30 THEN 1 END, nullif(n + 1, 31)')
