@@ -76,9 +76,8 @@ like(night($other), $refused, 'an independent server is refused');
 like(night($other, $_), $refused, "also for $_")
   foreach q{CALL zk_batch_purge('item', 'true', NULL)}, q{CALL zk_batch_copy('item', 'true', NULL, NULL, 'history')};
 is(sql($other, 'SELECT count(*) FROM item'), 1, 'its row stays');
-like(night($other, qq{SELECT zk_fence_check('night', zk_fencing_token('night')); COMMIT; $move}), $refused,
-	"a mark of the attempt's own command does not make it the home");
-sql($other, q{SELECT zk_fence_reset('night', 1)});
+my $present_first = qq{SELECT zk_fence_check('night', zk_fencing_token('night')); COMMIT; $move};
+like(night($other, $present_first), $refused, "a mark of the attempt's own command does not make it the home");
 like(night($other, $move =~ s/\)$/, dry_run => true)/r), qr/dry run found 1 row/, 'a dry run is not refused');
 
 # The hint's remedies
@@ -98,7 +97,7 @@ works($node, 'the job goes on after a failover');
 $node = upgrade($node);
 works($node, 'and after pg_upgrade');
 $node = upgrade(fail_over($node, 'third'));
-works($node, 'and after both, without a night between them');
+like(night($node, $present_first), qr/^done\|/m, 'and after both, without a night between them');
 like(night($other), $refused, 'the independent server is still refused');
 
 $node->stop;
