@@ -88,7 +88,8 @@ longest_wait(void)
 
 	if (get_timeout_active(STATEMENT_TIMEOUT))
 	{
-		long		left = TimestampDifferenceMilliseconds(GetCurrentTimestamp(), get_timeout_finish_time(STATEMENT_TIMEOUT));
+		TimestampTz end = get_timeout_finish_time(STATEMENT_TIMEOUT);
+		long		left = TimestampDifferenceMilliseconds(GetCurrentTimestamp(), end);
 
 		longest = Min(longest, ZKL_MS(left - StatementTimeout / 2));
 	}
