@@ -103,13 +103,14 @@ like($session->query(call_job('harmless', q{SELECT fail_query(), add('harmless')
 	qr/\Adone/, 'an error that a remote savepoint contains does no harm, whatever the role and the settings at the commit');
 is(entries('harmless'), 1, 'that work is committed');
 
-# After the reconnect, the target shows the planned tick, but another holder has committed it.
+# After the reconnect, the target shows the planned tick, but another holder has committed it. The first
+# statement takes the tick, which would otherwise fail on the broken connection.
 my ($tick) = $session->query(call_job('clock', 'SELECT 1', $target)) =~ /\Adone\|(.*)/;
 foreach my $case ([ 'newer', 1, after_reconnect('ZK002') ], [ 'older', -1, $lost ])
 {
 	my ($job, $offset, $error) = @$case;
 	like(
-		overtaken(call_job($job, "SELECT hang_up(); $pause; SELECT add('$job')", $target),
+		overtaken(call_job($job, "TABLE ledger.entry; SELECT hang_up(); $pause; SELECT add('$job')", $target),
 			sub { return "SELECT zk_fence_once('$job', '$tick', " . (token($job) + $offset) . ')' }),
 		$error, "$job holder: its tick is not mistaken for that of this call");
 	is(entries($job), 0, "$job holder: the work is not committed again");
