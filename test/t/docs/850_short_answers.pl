@@ -1,4 +1,4 @@
-# The timed wait, the query for a taken lock and the hashed name of doc/applications.md work as described.
+# lock_or_null.sql, and the query for a taken lock and the hashed name of doc/applications.md work as described.
 #
 # Either coordinator will do.
 
@@ -14,7 +14,7 @@ my %block = named_blocks('doc/applications.md');
 my $zk = coordinator(tick => 2000)->start;
 my $node = zk_server('a', $zk);
 my ($holder, $s) = map { ZkTest::Session->new($node) } 1 .. 2;
-$node->safe_psql('postgres', $block{'timed-wait'});
+$node->safe_psql('postgres', slurp_file('doc/examples/lock_or_null.sql'));
 
 is($s->query($block{'is-taken'}), 'f', 'an unused lock is not taken');
 $holder->query('BEGIN');

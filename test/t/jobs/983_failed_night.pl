@@ -15,6 +15,7 @@ use ZkTest;
 
 my $page = 'doc/troubleshooting.md';
 my %block = named_blocks($page);
+(undef, @block{qw(overwrite-grant overwrite-copies)}) = split /^-- \d\..*/m, slurp_file('doc/examples/overwrite_copies.sql');
 my ($section) = slurp_file($page) =~ /^## A failed night\n(.*?)^### /ms;
 my @rows = map { [ split / \| /, $_ ] } $section =~ /^\| (`.*) \|$/mg;
 
