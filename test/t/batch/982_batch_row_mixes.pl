@@ -53,14 +53,16 @@ sub of_kind
 }
 
 # Returns the chunk that ends the call, because its only fault is a kept row. In a table that refers to itself, no
-# chunk does that after rows were left.
+# chunk does that after rows were left. A parent is deleted together with an invalid child in its chunk, because the
+# deletion comes before the insertion.
 sub refused_chunk
 {
 	my ($mix) = @_;
 	return if $mix->{procedure} eq FAMILY;
 	foreach my $chunk (chunks_of($mix))
 	{
-		my $fails = of_kind($mix, 'referenced|blocked', @$chunk);
+		my %is_free = map { ($mix->{parent}{$_} // 0 => 1) } of_kind($mix, 'invalid', @$chunk);
+		my $fails = grep { !$is_free{$_} } of_kind($mix, 'referenced|blocked', @$chunk);
 		return $chunk if !$fails && of_kind($mix, 'kept', @$chunk);
 		return if $mix->{is_tree} && ($fails || of_kind($mix, 'invalid', @$chunk));
 	}
