@@ -1,5 +1,6 @@
 # Each pull request, and each push to main, runs the gate on every supported major version of PostgreSQL, once
 # on arm64 and once under AddressSanitizer. The full tier runs nightly. A contributor runs the same commands.
+# One row uses the compiler of Debian 13, which builds the packages. The others use GCC 16.
 
 name: test
 on:
@@ -26,7 +27,7 @@ jobs:
     runs-on: ${{ matrix.runner || 'ubuntu-latest' }}
     timeout-minutes: 90
     container:
-      image: debian:${{ matrix.debian }}
+      image: ${{ matrix.image || 'gcc:16' }}
       # The tests wait for killed processes to disappear, so an init process must reap them. Some look into
       # a server with gdb, and a server needs more than 64 MB in /dev/shm.
       options: --init --cap-add SYS_PTRACE --shm-size 1g
@@ -34,12 +35,12 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - { debian: bookworm, postgres: 15, archive: debian }
-          - { debian: bookworm, postgres: 16, archive: pgdg, runner: ubuntu-24.04-arm }
-          - { debian: trixie, postgres: 17, archive: debian }
-          - { debian: trixie, postgres: 17, archive: debian, options: --asan -j 4 }
-          - { debian: trixie, postgres: 18, archive: pgdg }
-          - { debian: trixie, postgres: 19, archive: pgdg }
+          - { postgres: 15, archive: pgdg }
+          - { postgres: 16, archive: pgdg, runner: ubuntu-24.04-arm }
+          - { postgres: 17, archive: debian, image: 'debian:trixie' }
+          - { postgres: 17, archive: pgdg, options: --asan -j 4 }
+          - { postgres: 18, archive: pgdg }
+          - { postgres: 19, archive: pgdg }
     steps:
       - uses: actions/checkout@v6
       - name: PostgreSQL's archive

@@ -20,17 +20,17 @@
 # llvm adds up the counts of a function only if it has the same structure in both programs. With
 # _FORTIFY_SOURCE, which the unit tests lack, snprintf() is a macro that changes that structure.
 zkl_coverage_compiler() {
-	echo clang -fprofile-instr-generate -fcoverage-mapping -fprofile-update=atomic \
+	echo clang-22 -fprofile-instr-generate -fcoverage-mapping -fprofile-update=atomic \
 		-mllvm -runtime-counter-relocation -fcoverage-compilation-dir=. -fcoverage-prefix-map=../../src=src \
 		-Wp,-U_FORTIFY_SOURCE -Wno-unused-command-line-argument -Wno-ignored-attributes -Wno-unknown-warning-option
 }
 
 # Stop unless clang can link a program with counters, and llvm's tools are there.
 zkl_need_coverage_tools() {
-	local missing='--coverage needs clang with its profile runtime, llvm-profdata and llvm-cov'
-	command -v llvm-profdata >/dev/null || fail "$missing"
-	command -v llvm-cov >/dev/null || fail "$missing"
-	clang -fprofile-instr-generate -x c -o /dev/null - <<<'int main(void) { return 0; }' 2>/dev/null || fail "$missing"
+	local missing='--coverage needs clang-22 with its profile runtime, llvm-profdata-22 and llvm-cov-22'
+	command -v llvm-profdata-22 >/dev/null || fail "$missing"
+	command -v llvm-cov-22 >/dev/null || fail "$missing"
+	clang-22 -fprofile-instr-generate -x c -o /dev/null - <<<'int main(void) { return 0; }' 2>/dev/null || fail "$missing"
 }
 
 # Let all later processes count.
@@ -42,7 +42,7 @@ zkl_start_coverage() {
 # Run llvm-cov without its warning about mismatched data. It counts the copies of inline functions that one
 # file includes and never calls, and the report takes those functions from the files that do call them.
 zkl_llvm_cov() {
-	{ llvm-cov "$@" 2>&1 >&3 | sed '/functions have mismatched data/d; /^.\[0m$/d' >&2; } 3>&1
+	{ llvm-cov-22 "$@" 2>&1 >&3 | sed '/functions have mismatched data/d; /^.\[0m$/d' >&2; } 3>&1
 }
 
 # zkl_write_coverage DIRECTORY: write llvm-cov's reports on the build in the current directory.
@@ -59,7 +59,7 @@ zkl_write_coverage() {
 	# The empty profile lets a selection that has started no program report that nothing was executed.
 	: >"$ZKLOCK_WORK/profiles/empty.proftext"
 	mkdir -p "$1" &&
-		llvm-profdata merge -sparse -o "$profile" "$ZKLOCK_WORK"/profiles/* &&
+		llvm-profdata-22 merge -sparse -o "$profile" "$ZKLOCK_WORK"/profiles/* &&
 		zkl_llvm_cov report "${arguments[@]}" >"$1/files.txt" &&
 		zkl_llvm_cov "${show[@]}" "${arguments[@]}" >"$1/lines.txt" &&
 		zkl_llvm_cov "${show[@]}" "${arguments[@]}" -show-branches=count -format=html -output-dir "$1"

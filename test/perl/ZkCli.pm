@@ -167,7 +167,7 @@ sub program
 	make_path($build);
 	# Tests run side by side: whoever is last puts a complete program there.
 	my $mine = "$program.$$";
-	system('cc', '-std=gnu11', '-O1', '-g', '-Wall', '-DTHREADED', '-o', $mine, $source,
+	system('cc', '-std=gnu23', '-O1', '-g', '-Wall', '-DTHREADED', '-o', $mine, $source,
 		'-lzookeeper_mt') == 0
 	  or croak "cannot compile $source";
 	rename $mine, $program or croak "rename: $!";

@@ -86,14 +86,15 @@ END
 }
 
 # Build the sources in a directory, and install the result. Tests that share the directory take turns.
+# Releases before 1.15 name no standard, and do not compile as C23 with PostgreSQL 15.
 sub install_from
 {
 	my ($self, $sources) = @_;
 	shell(<<'END', $self->{pg_config}, $sources);
 exec 9<"$2"
 flock 9
-make -s -j2 -C "$2" with_llvm=no COPT= PG_CONFIG="${PGCONFIG:-pg_config}"
-make -s -C "$2" with_llvm=no COPT= PG_CONFIG="$1" install
+make -s -j2 -C "$2" with_llvm=no COPT=-std=gnu17 PG_CONFIG="${PGCONFIG:-pg_config}"
+make -s -C "$2" with_llvm=no COPT=-std=gnu17 PG_CONFIG="$1" install
 END
 	return $self;
 }

@@ -12,7 +12,7 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $dir = PostgreSQL::Test::Utils::tempdir();
-my @compile = ($ENV{CC} // 'cc', qw(-std=gnu11 -D_GNU_SOURCE -O2 -Isrc));
+my @compile = ($ENV{CC} // 'cc', qw(-std=gnu23 -D_GNU_SOURCE -O2 -Isrc));
 
 # Each has the number of the rule that it breaks, a file, a text there, and its replacement.
 my %faults = (

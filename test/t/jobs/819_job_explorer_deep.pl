@@ -13,7 +13,7 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $explorer = PostgreSQL::Test::Utils::tempdir() . '/explorer';
-system_or_bail($ENV{CC} // 'cc', qw(-std=gnu11 -D_GNU_SOURCE -O2 -Isrc -o), $explorer, glob('src/backend/job/rules/*.c'),
+system_or_bail($ENV{CC} // 'cc', qw(-std=gnu23 -D_GNU_SOURCE -O2 -Isrc -o), $explorer, glob('src/backend/job/rules/*.c'),
 	qw(src/common/nodedata.c src/common/ticks.c test/unit/sim_job.c test/unit/test_job_explorer.c));
 
 my $depth = $ENV{EXPLORER_DEPTH} // 5;

@@ -137,7 +137,7 @@ my @failures = (
 	[ ['kerberos'], ['WITH_KERBEROS=yes'], qr/WITH_KERBEROS=yes, but .* install libkrb5-dev/ ],
 	[ ['run'], ['WITH_RUN=yes'], qr/WITH_RUN=yes, but .* install libpq-dev/ ],
 	[ [], ['WITH_ETCD=1'], qr/WITH_ETCD must be yes or no/ ],
-	[ [], ['CC=false'], qr/false cannot build a C program/ ]);
+	[ [], ['CC=false'], qr/false cannot build a C23 program/ ]);
 foreach my $failure (@failures)
 {
 	my ($hidden, $arguments, $error) = @$failure;
@@ -156,6 +156,27 @@ like((make($old, [], @old_client, 'WITH_ZOOKEEPER=yes'))[1], qr/libzookeeper-mt-
 	'an old ZooKeeper client that is required: the reason');
 like((make($old, [], @old_client))[1], qr/without ZooKeeper, which needs libzookeeper-mt-dev \(3\.7 or later\)/, 'an old client: the report');
 is(products($old), 'zklock-run zklock.so zklock_etcd.so', 'an old client: the other parts are built');
+
+# PostgreSQL's own compiler and clang can be too old for C23, as on Debian 12.
+{
+	my $aged = PostgreSQL::Test::Utils::tempdir_short();
+	my ($compiler) = split ' ', (run_command([ $pg_config, '--cc' ]))[0];
+	write_file("$aged/$_", qq{#!/bin/sh\ncase " \$* " in *" -std=gnu23 "*) exit 1 ;; esac\n}) foreach 'clang', basename($compiler);
+	symlink((run_command([qw(sh -c), 'command -v cc']))[0], "$aged/gcc-16") or die "gcc-16: $!";
+	chmod 0755, "$aged/clang", "$aged/" . basename($compiler);
+	my ($commands) = run_command([ 'env', '-u', 'MAKEFLAGS', "PATH=$aged:$ENV{PATH}", qw(make -n -C), $source,
+		"PG_CONFIG=$pg_config", "CLANG=$aged/clang" ]);
+	like($commands, qr{^gcc-16 .* -std=gnu23 .* src/zklock\.c$}m, 'a compiler without C23 is replaced');
+	unlike($commands, qr/-emit-llvm/, 'a clang without C23 makes no bitcode');
+}
+
+{
+	my $root = PostgreSQL::Test::Utils::tempdir_short();
+	system_or_bail('mkdir', '-p', map { "$root/lib/bitcode/$_" } qw(other zklock));
+	write_file("$root/lib/bitcode/zklock.index.bc", '');
+	make($build, [], 'install', "DESTDIR=$root", 'pkglibdir=/lib');
+	is(join(' ', map { basename($_) } glob "$root/lib/bitcode/*"), 'other', 'make install removes the bitcode of an earlier build');
+}
 
 write_file("$bin/uname", "#!/bin/sh\necho Darwin\n");
 chmod 0755, "$bin/uname";

@@ -23,7 +23,7 @@ my @sources = (map({ "test/conformance/$_.c" } qw(conform drive order)), files_b
 	map({ "src/common/$_.c" } qw(contender events hosts lockname nodedata readfile resolve slew)));
 open my $turn, '>', "$program.lock" or die "$program.lock: $!";
 flock $turn, LOCK_EX or die "flock: $!";
-is(-x $program ? 0 : system('cc', '-std=gnu11', '-g', '-O0', '-fsanitize=address,undefined', '-fno-sanitize-recover=all',
+is(-x $program ? 0 : system('cc', '-std=gnu23', '-g', '-O0', '-fsanitize=address,undefined', '-fno-sanitize-recover=all',
 		'-D_GNU_SOURCE', '-DTHREADED', '-DWITH_ETCD', '-Isrc', '-Itest/conformance', '-o', $program, @sources,
 		'-lzookeeper_mt', qw(-lprotobuf-c -lnghttp2 -lssl -lcrypto -lpthread)), 0, 'the implementation is built without PostgreSQL');
 close $turn;
