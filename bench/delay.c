@@ -45,7 +45,8 @@ typedef struct Chunk
 
 static STAILQ_HEAD(, Chunk) in_flight = STAILQ_HEAD_INITIALIZER(in_flight);
 
-static _Noreturn void
+[[noreturn]]
+static void
 fail(const char *what)
 {
 	perror(what);

@@ -16,7 +16,6 @@
 #define ZKL_CAUSES_H
 
 #include <ctype.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "common/clock.h"

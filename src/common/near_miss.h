@@ -16,8 +16,6 @@
 #ifndef ZKL_NEAR_MISS_H
 #define ZKL_NEAR_MISS_H
 
-#include <stdbool.h>
-
 /* Does the prefix differ from "zklock" by at most one edit, or one swap of two letters? */
 extern bool zkl_prefix_is_mistyped(const char *name);
 

@@ -14,7 +14,6 @@
 #ifndef ZKL_PROBE_H
 #define ZKL_PROBE_H
 
-#include <stdbool.h>
 #include <sys/socket.h>
 
 #include "common/hosts.h"

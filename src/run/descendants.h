@@ -10,7 +10,6 @@
 #ifndef ZKL_RUN_DESCENDANTS_H
 #define ZKL_RUN_DESCENDANTS_H
 
-#include <stdbool.h>
 #include <sys/types.h>
 
 #include "common/clock.h"

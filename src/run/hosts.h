@@ -10,8 +10,6 @@
 #ifndef ZKL_RUN_HOSTS_H
 #define ZKL_RUN_HOSTS_H
 
-#include <stdbool.h>
-
 #include <libpq-fe.h>
 
 /* libpq's three parallel lists. */

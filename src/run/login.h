@@ -10,8 +10,6 @@
 #ifndef ZKL_RUN_LOGIN_H
 #define ZKL_RUN_LOGIN_H
 
-#include <stdbool.h>
-
 #include <libpq-fe.h>
 
 /*

@@ -10,7 +10,6 @@
 #ifndef ZKL_NESTING_H
 #define ZKL_NESTING_H
 
-#include <stdbool.h>
 #include <sys/types.h>
 
 /* Does a run that holds the lock wait for this process? */

@@ -10,8 +10,6 @@
 #ifndef ZKL_RUN_OPTIONS_H
 #define ZKL_RUN_OPTIONS_H
 
-#include <stdbool.h>
-
 #include "common/clock.h"
 
 #define WAIT_FOREVER ((ZklTime) -1)

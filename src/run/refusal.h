@@ -10,8 +10,6 @@
 #ifndef ZKL_RUN_REFUSAL_H
 #define ZKL_RUN_REFUSAL_H
 
-#include <stdbool.h>
-
 /*
  * Does the verbose message of a failed connection show that the last host has refused the login, for a
  * reason that only an administrator can remove? The result is false if that is not certain.

@@ -10,7 +10,6 @@
 #ifndef ZKL_RUN_REPORT_H
 #define ZKL_RUN_REPORT_H
 
-#include <stdbool.h>
 #include <stdlib.h>
 #include <sysexits.h>
 

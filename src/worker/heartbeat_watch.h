@@ -24,7 +24,6 @@
 #ifndef ZKL_HEARTBEAT_WATCH_H
 #define ZKL_HEARTBEAT_WATCH_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "common/clock.h"

@@ -12,7 +12,6 @@
 #ifndef SCARCE_MEMORY_H
 #define SCARCE_MEMORY_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
 /* 1 = the next allocation fails, 2 = the one after it, and so on. It is 0 afterwards. */

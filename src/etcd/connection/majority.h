@@ -17,7 +17,6 @@
 #ifndef ZKL_ETCD_MAJORITY_H
 #define ZKL_ETCD_MAJORITY_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 typedef enum ZklEtcdVoteKind

@@ -30,7 +30,7 @@ typedef struct Reporter
 } Reporter;
 
 /* End the worker. */
-__attribute__((noreturn))
+[[noreturn]]
 static inline void
 etcd_fail(const Reporter *reporter, const char *message)
 {

@@ -14,8 +14,6 @@
 #ifndef ZKL_RELAY_ADDRESSES_H
 #define ZKL_RELAY_ADDRESSES_H
 
-#include <stdbool.h>
-
 /* Does every build of the library keep this numeric address? This asks no name server. */
 extern bool zkl_library_keeps(const char *address);
 

@@ -11,7 +11,6 @@
 #define ZKL_RELAY_FAILURE_H
 
 #include <stdarg.h>
-#include <stdbool.h>
 #include <stdio.h>
 
 #include "common/trouble.h"

@@ -147,7 +147,7 @@ await_request(void)
 	(void) pthread_cond_timedwait(&wakeup, &mutex, &until);
 }
 
-__attribute__((noreturn))
+[[noreturn]]
 static void *
 tickets_main(void *arg)
 {

@@ -13,7 +13,6 @@
 #ifndef ZKL_CRON_H
 #define ZKL_CRON_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

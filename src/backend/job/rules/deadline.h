@@ -12,7 +12,6 @@
 #ifndef ZKL_DEADLINE_H
 #define ZKL_DEADLINE_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* The deadline of an attempt that has none. */
