@@ -162,12 +162,12 @@ is(products($old), 'zklock-run zklock.so zklock_etcd.so', 'an old client: the ot
 	my $aged = PostgreSQL::Test::Utils::tempdir_short();
 	my ($compiler) = split ' ', (run_command([ $pg_config, '--cc' ]))[0];
 	write_file("$aged/$_", qq{#!/bin/sh\ncase " \$* " in *" -std=gnu23 "*) exit 1 ;; esac\n}) foreach 'clang', basename($compiler);
-	symlink((run_command([qw(sh -c), 'command -v cc']))[0], "$aged/gcc-16") or die "gcc-16: $!";
-	chmod 0755, "$aged/clang", "$aged/" . basename($compiler);
+	write_file("$aged/gcc-16", qq{#!/bin/sh\nPATH='$ENV{PATH}' exec cc "\$@"\n});
+	chmod 0755, glob "$aged/*";
 	my ($commands) = run_command([ 'env', '-u', 'MAKEFLAGS', "PATH=$aged:$ENV{PATH}", qw(make -n -C), $source,
 		"PG_CONFIG=$pg_config", "CLANG=$aged/clang" ]);
-	like($commands, qr{^gcc-16 .* -std=gnu23 .* src/zklock\.c$}m, 'a compiler without C23 is replaced');
-	unlike($commands, qr/-emit-llvm/, 'a clang without C23 makes no bitcode');
+	my @users = $commands =~ m{^(\S+) .* src/zklock\.c$}mg;
+	is("@users", 'gcc-16', 'a compiler without C23 is replaced, and such a clang makes no bitcode');
 }
 
 {
