@@ -353,7 +353,12 @@ $events{HEIR} = sub {
 	$holder->query(q{SELECT zk_lock_acquire('inherited')}) =~ /^\d+$/ or die 'no lock';
 	$heir->send(q{BEGIN; SELECT zk_xact_lock_acquire('inherited', timeout => '10 min'); SELECT pg_sleep(600)});
 	my $behind = lose_unheard($member, 'inherited');
+
+	# A backend that wakes after the loss of its grant queues again, so etcd must not answer before it has the lock.
+	$etcd->proxy($member, 'freeze');
 	is($holder->query(q{SELECT zk_lock_release('inherited')}), 't', 'the one before it goes');
+	answer_becomes($node, q{SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'}, 1, 'the waiter has the lock');
+	$etcd->proxy($member, 'pass');
 	like($heir->wait // '', qr/ZK001/, 'and whose key is gone does not keep the lock');
 	is((queue($etcd, 'inherited'))[0], $behind->{path} =~ s{^.*/}{}r, 'which is of the one behind it');
 	ok($behind->release, 'and is given back');
