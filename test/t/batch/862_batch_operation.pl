@@ -88,9 +88,10 @@ foreach my $hang (sort keys %hangs)
 			my $start = $cause eq 'the timeout' ? $called_at + 4 : time;
 			cancel($session) if $cause eq 'a cancel';
 			run('here', "SELECT zk_lock_break('$job')") if $cause eq 'a lost lock';
-			$answer = $session->wait;
+			$answer = $session->wait(10);
 			my $seconds = time - $start;
 			$end->();
+			$answer //= $session->wait;
 			all_gone();
 			$committed .= ids('archive') . run('live', 'SELECT 1 WHERE NOT EXISTS (TABLE item)') if $hang ne 'connecting';
 			return $seconds;
