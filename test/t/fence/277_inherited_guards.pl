@@ -83,8 +83,8 @@ foreach my $write ('INSERT INTO leaf VALUES (1)', q{COPY leaf FROM '/dev/null'},
 	is("@outcomes", 'ok ZK004', "$write: a trigger can acquire the lock");
 }
 is(attempt($on_root, q{INSERT INTO leaf SELECT 1 FROM zk_xact_lock_acquire('r')}), 'ok', 'so can the statement');
-is(attempt("$on_root DO 'BEGIN INSERT INTO leaf VALUES (1), (1); EXCEPTION WHEN unique_violation THEN END'",
-		'INSERT INTO audit VALUES (1)'), 'ok', 'a failed write leaves no check behind');
+my $caught = q{DO 'BEGIN INSERT INTO leaf VALUES (1), (1); EXCEPTION WHEN unique_violation THEN END'};
+is(attempt($on_root, "$caught; INSERT INTO audit VALUES (1)"), 'ok', 'a failed write leaves no check behind');
 
 my $replica = 'SET LOCAL session_replication_role = replica';
 my $upsert = "$insert ON CONFLICT (id) DO UPDATE SET n = 1";
