@@ -117,9 +117,24 @@ check('nor do many locks on both sides', 'ok', q{SELECT count(zk_xact_lock_acqui
 	q{SELECT count(zk_xact_lock_acquire('y' || n)) FROM generate_series(1, 100) n;} . $read);
 check('an evicted stamp hides no commit', '40001', work_under('a', @neighbors), acquire() . $read);
 
-# Two commits of readers overlap. The one that the snapshot misses has the lower ID, and is the second to write the
-# stamp. A commit waits for a standby that does not exist, after it has read the stamp.
+# Two commits of readers overlap. The one that the snapshot shows is the second to write the stamp, because a
+# library delays its backend until that is terminated.
 my $readers_work = acquire('read') . $write;
+my $delayed = ZkTest::Session->new($node);
+must($delayed, "LOAD '@{[ shared_library('slow_callbacks') ]}'; SET slow.ends_on_terminate = on");
+$delayed->send('BEGIN;' . acquire('read') . 'INSERT INTO scratch VALUES (2); SET slow.after_commit = 600000; COMMIT');
+poll_until(sub { sql($node, 'SELECT count(*) FROM scratch WHERE n = 2') }) // die 'no commit';
+check(
+	'nor does a commit that writes its stamp late', '40001',
+	sub {
+		must($former, "BEGIN; $readers_work COMMIT");
+		sql($node, 'SELECT pg_terminate_backend(' . $delayed->backend . ')');
+		$delayed->wait;
+	},
+	acquire('write') . $read);
+
+# Now the one that the snapshot misses has the lower ID, and is the second to write the stamp. Its commit waits for
+# a standby that does not exist, after it has read the stamp.
 sql($node, $_) foreach q{ALTER SYSTEM SET synchronous_commit = local}, q{ALTER SYSTEM SET synchronous_standby_names = 'absent'};
 $node->reload;
 my $waiting = q{FROM pg_stat_activity WHERE wait_event = 'SyncRep'};
@@ -135,6 +150,6 @@ must($holder, 'SET synchronous_commit = local');
 check('nor do commits that overlap', '40001',
 	sub { sql($node, "SELECT pg_cancel_backend(pid) $waiting"); $former->wait }, acquire('write') . $read);
 
-$_->quit foreach $holder, $former, $third;
+$_->quit foreach $holder, $former, $third, $delayed;
 $node->stop;
 done_testing();
