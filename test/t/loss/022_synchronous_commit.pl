@@ -11,8 +11,11 @@ use Test::More;
 use ZkTest;
 
 my $zk = coordinator(tick => 500, proxy => 1)->start;
+
+# Unlike the default, idle_loss = terminate permits the timer to end a backend between statements.
 my $node = zk_server('a', $zk, conf => <<'END');
 zklock.session_timeout = 4s
+zklock.idle_loss = terminate
 wal_level = replica
 max_wal_senders = 5
 wal_writer_delay = 10s
