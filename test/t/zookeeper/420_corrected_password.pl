@@ -83,12 +83,15 @@ $holder->query($read);
 restart_with($node, login('b', 'hutner2') . $open . 'zklock.session_timeout = 4s');
 like((timed_query($node, $read))[0], qr/42501.*credentials_file/s, 'an open root: a lock is refused');
 my $session = session_field($node, 'session_id');
+my $before_reload = -s $node->logfile;
 set_password('b', 'hunter2');
 $node->reload;
 my $granted_in;
 eventually(sub { ($granted_in) = (timed_query($node, "$read; SELECT session_id FROM zk_session"))[0] =~ /\A\d+\n(\w+)/ });
 isnt($granted_in // $session, $session, 'an open root: the old session grants no lock to the new login');
 ok(eventually(sub { session_field($node, "session_id <> '$session'") eq 't' }), 'an open root: a new session begins');
+like(PostgreSQL::Test::Utils::slurp_file($node->logfile, $before_reload), qr/ended, .*\n.*The login in \S+ changed/,
+	'an open root: the worker does not wait for refused heartbeats');
 like(sql($node, $read), qr/^\d+$/, 'an open root: the lock is granted');
 $holder->quit;
 
