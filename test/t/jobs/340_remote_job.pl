@@ -13,7 +13,13 @@ use ZkTarget qw(create_database);
 use ZkTest;
 
 my ($target, $pg1, $pg2) = start_remote_rig(undef, "default_transaction_isolation = serializable\nsynchronous_commit = off\n"
-	  . "DateStyle = 'SQL, DMY'\ntimezone = 'Asia/Kolkata'\nstandard_conforming_strings = off\nescape_string_warning = off");
+	  . "DateStyle = 'SQL, DMY'\ntimezone = 'Asia/Kolkata'");
+
+# PostgreSQL 19 has only conforming strings.
+if (sql($target, 'SHOW server_version_num') < 190000)
+{
+	sql($target, "ALTER ROLE ALL SET $_ = off") foreach qw(standard_conforming_strings escape_string_warning);
+}
 my ($app, $second_app) = map { ZkTest::Session->new($_, user => 'app') } $pg1, $pg2;
 my $write = q{INSERT INTO entry VALUES ('work')};
 
