@@ -90,7 +90,7 @@ my $granted_in;
 eventually(sub { ($granted_in) = (timed_query($node, "$read; SELECT session_id FROM zk_session"))[0] =~ /\A\d+\n(\w+)/ });
 isnt($granted_in // $session, $session, 'an open root: the old session grants no lock to the new login');
 ok(eventually(sub { session_field($node, "session_id <> '$session'") eq 't' }), 'an open root: a new session begins');
-like(PostgreSQL::Test::Utils::slurp_file($node->logfile, $before_reload), qr/ended, .*\n.*The login in \S+ changed/,
+like(log_since($node, $before_reload), qr/ended, .*\n.*The login in \S+ changed/,
 	'an open root: the worker does not wait for refused heartbeats');
 like(sql($node, $read), qr/^\d+$/, 'an open root: the lock is granted');
 $holder->quit;
