@@ -82,13 +82,14 @@ foreach my $hang (sort keys %hangs)
 	foreach my $case ([ 'a cancel', qr/ERROR:  57014.*destination table "item" on server/s ], [ 'a lost lock', qr/ERROR:  ZK001/ ], [ 'the timeout', qr/ERROR:  ZK001/ ])
 	{
 		my ($cause, $error) = @$case;
-		my ($answer, $committed);
+		my ($answer, $committed, $has_hung);
 		my $in_time = ever_faster_than(1, sub {
 			my ($job, $end) = $hangs{$hang}->($cause eq 'the timeout' ? q{'4 s'} : undef);
 			my $start = $cause eq 'the timeout' ? $called_at + 4 : time;
 			cancel($session) if $cause eq 'a cancel';
 			run('here', "SELECT zk_lock_break('$job')") if $cause eq 'a lost lock';
-			$answer = $session->wait(10);
+			$answer = $session->wait($PostgreSQL::Test::Utils::timeout_default);
+			$has_hung ||= !defined $answer;
 			my $seconds = time - $start;
 			$end->();
 			$answer //= $session->wait;
@@ -96,7 +97,7 @@ foreach my $hang (sort keys %hangs)
 			$committed .= ids('archive') . run('live', 'SELECT 1 WHERE NOT EXISTS (TABLE item)') if $hang ne 'connecting';
 			return $seconds;
 		});
-		ok($in_time, "$hang: $cause ends the call within a second, and its connections");
+		ok($in_time && !$has_hung, "$hang: $cause ends the call within a second, and its connections");
 		like($answer, $error, "$hang: $cause is the error");
 		is($committed, '', "$hang: the abandoned transactions have not committed") if $hang ne 'connecting';
 	}
