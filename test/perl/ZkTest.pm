@@ -214,7 +214,7 @@ sub shared_library
 	my $library = PostgreSQL::Test::Utils::tempdir($name) . "/$name.so";
 	my $pg_config = $ENV{PGCONFIG} || 'pg_config';
 	chomp(my $include = `$pg_config --includedir-server`);
-	system('cc', '-O1', '-shared', '-fPIC', "-I$include", '-Isrc', '-o', $library, "test/faults/$name.c") == 0
+	system('cc', '-std=gnu23', '-O1', '-shared', '-fPIC', "-I$include", '-Isrc', '-o', $library, "test/faults/$name.c") == 0
 	  or croak "cannot compile test/faults/$name.c";
 	return $library;
 }

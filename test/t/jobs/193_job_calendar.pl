@@ -17,7 +17,7 @@ plan skip_all => 'an instrumented server has its own preloaded library' unless Z
 my $library = PostgreSQL::Test::Utils::tempdir() . '/calendar.so';
 my $pg_config = $ENV{PGCONFIG} || 'pg_config';
 chomp(my $include = `$pg_config --includedir-server`);
-system(qw(cc -O1 -shared -fPIC -D_GNU_SOURCE -Isrc), "-I$include", '-o', $library, qw(test/faults/calendar.c src/backend/job/rules/calendar.c src/backend/job/schedule.c)) == 0
+system(qw(cc -std=gnu23 -O1 -shared -fPIC -D_GNU_SOURCE -Isrc), "-I$include", '-o', $library, qw(test/faults/calendar.c src/backend/job/rules/calendar.c src/backend/job/schedule.c)) == 0
   or die 'cannot compile the calendar';
 
 my $ledger = start_ledger('CREATE TABLE entry (job text, tick timestamptz)', "timezone = 'UTC'");

@@ -170,7 +170,7 @@ __attribute__((visibility("default"))) const int *zklock_coordinator(void);
 const int *zklock_coordinator(void) { static const int library[16] = {-1}; return library; }
 END
 	close $fh;
-	is($shell->("cc -shared -fPIC -I'$include' -o '$to/zklock_zookeeper.so' '$dir/other.c'"), 0, 'a library of another version') or diag slurp_file("$dir/log");
+	is($shell->("cc -std=gnu23 -shared -fPIC -I'$include' -o '$to/zklock_zookeeper.so' '$dir/other.c'"), 0, 'a library of another version') or diag slurp_file("$dir/log");
 	$other->reload;
 	ok(defined poll_until(sub { trouble($other) eq 'zklock was upgraded since the server started: restart it' }), 'another version: zk_session says what to do') or diag trouble($other);
 	ok(log_since($other, 0) =~ /library "zklock_zookeeper" does not match the version of zklock that the server has loaded/, 'another version: so does the log');
