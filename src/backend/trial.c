@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * trial.c
- *	  Run code that may fail, and undo all that it has done.
+ *	  Run code that may fail in a subtransaction.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -16,42 +16,83 @@
 
 #include "backend/reserve.h"
 #include "backend/trial.h"
+#include "common/try.h"
+
+typedef struct Call
+{
+	void		(*run) (void *);
+	void	   *argument;
+	bool		is_trial;
+	int			lock_timeout_ms;
+} Call;
+
+static void
+run_call(void *arg)
+{
+	const Call *call = arg;
+
+	if (!call->is_trial)
+	{
+		call->run(call->argument);
+		ReleaseCurrentSubTransaction();
+		return;
+	}
+
+	/*
+	 * Set the variable directly. After set_config_option(), PostgreSQL 15
+	 * goes through all settings at the rollback.
+	 */
+	LockTimeout = call->lock_timeout_ms;
+	call->run(call->argument);
+
+	/* The timeout can fire just after the lock was granted. */
+	CHECK_FOR_INTERRUPTS();
+}
+
+static ErrorData *
+run_in_subtransaction(Call *call)
+{
+	MemoryContext context = CurrentMemoryContext;
+	ResourceOwner owner = CurrentResourceOwner;
+	ErrorData  *error;
+
+	BeginInternalSubTransaction(NULL);
+	if (!call->is_trial)
+		MemoryContextSwitchTo(context);
+	error = zkl_try(run_call, call) ? NULL : zkl_take_error(context);
+	if (error != NULL || call->is_trial)
+		RollbackAndReleaseCurrentSubTransaction();
+	MemoryContextSwitchTo(context);
+	CurrentResourceOwner = owner;
+	return error;
+}
+
+ErrorData *
+zkl_subtransaction(void (*run) (void *), void *argument)
+{
+	Call		call = {run, argument, false, 0};
+
+	return run_in_subtransaction(&call);
+}
 
 ErrorData *
 zkl_trial(void (*run) (void *), void *argument, int lock_timeout_ms)
 {
-	MemoryContext context = CurrentMemoryContext;
-	ResourceOwner owner = CurrentResourceOwner;
-	bool		exit_on_error = ExitOnAnyError;
+	Call		call = {run, argument, true, lock_timeout_ms};
 	int			lock_timeout = LockTimeout;
-	ErrorData  *volatile error = NULL;
+	ErrorData  *error = run_in_subtransaction(&call);
 
-	BeginInternalSubTransaction(NULL);
-
-	/*
-	 * Set the variables directly. After set_config_option(), PostgreSQL 15
-	 * goes through all settings at the rollback.
-	 */
-	ExitOnAnyError = false;
-	LockTimeout = lock_timeout_ms;
-	PG_TRY();
-	{
-		run(argument);
-
-		/* The timeout can fire just after the lock was granted. */
-		CHECK_FOR_INTERRUPTS();
-	}
-	PG_CATCH();
-	{
-		error = zkl_take_error(context);
-	}
-	PG_END_TRY();
-	RollbackAndReleaseCurrentSubTransaction();
-	ExitOnAnyError = exit_on_error;
 	LockTimeout = lock_timeout;
-	MemoryContextSwitchTo(context);
-	CurrentResourceOwner = owner;
 	if (error != NULL && error->sqlerrcode == ERRCODE_QUERY_CANCELED)
 		ReThrowError(error);
 	return error;
+}
+
+void
+zkl_throw(ErrorData *error)
+{
+	/* ReThrowError() would not make the error FATAL. */
+	if (ExitOnAnyError)
+		ThrowErrorData(error);
+	ReThrowError(error);
 }

@@ -21,6 +21,7 @@
 
 #include "common/compat.h"
 #include "common/settings.h"
+#include "common/try.h"
 #include "worker/internal.h"
 
 static const char *const names[ZKL_COORDINATOR_KINDS] = {
@@ -28,33 +29,30 @@ static const char *const names[ZKL_COORDINATOR_KINDS] = {
 	[ZKL_COORDINATOR_ETCD] = "etcd"
 };
 
+typedef struct Load
+{
+	const char *path;
+	const ZklLibrary *library;
+} Load;
+
+static void
+load_library(void *arg)
+{
+	Load	   *load = arg;
+
+	load->library = ((ZklLibraryFunction) load_external_function(load->path, ZKL_LIBRARY_FUNCTION, true, NULL)) ();
+}
+
 /* What the library shows; NULL, and why not. */
 static const ZklLibrary *
 find_library(const char *path, ErrorData **error)
 {
-	MemoryContext context = CurrentMemoryContext;
-	const ZklLibrary *volatile library = NULL;
-	bool		exit_on_error = ExitOnAnyError;
+	Load		load = {path, NULL};
 
-	*error = NULL;
-	/* With exit_on_error, the error would end the worker. */
-	ExitOnAnyError = false;
-	PG_TRY();
-	{
-		ZklLibraryFunction function = (ZklLibraryFunction)
-			load_external_function(path, ZKL_LIBRARY_FUNCTION, true, NULL);
-
-		library = function();
-	}
-	PG_CATCH();
-	{
-		MemoryContextSwitchTo(context);
-		*error = CopyErrorData();
+	*error = zkl_try(load_library, &load) ? NULL : CopyErrorData();
+	if (*error != NULL)
 		FlushErrorState();
-	}
-	PG_END_TRY();
-	ExitOnAnyError = exit_on_error;
-	return library;
+	return load.library;
 }
 
 /* Is it for this zklock? */

@@ -9,12 +9,12 @@
  */
 #include "postgres.h"
 
-#include "miscadmin.h"
 #include "storage/lock.h"
 
 #include "backend/guard/guard.h"
 #include "backend/holds.h"
 #include "backend/job/leftovers.h"
+#include "backend/own_locks.h"
 
 /* An element of ZklBelongings.holds. */
 typedef struct Held
@@ -28,11 +28,13 @@ typedef struct Held
 static bool
 has_advisory_lock(void)
 {
-	const LockData *locks = GetLockStatusData();
+	const List *locks = zkl_own_locks();
 
-	for (int i = 0; i < locks->nelements; i++)
+	for (int i = 0; i < list_length(locks); i++)
 	{
-		if (locks->locks[i].pid == MyProcPid && locks->locks[i].locktag.locktag_lockmethodid == USER_LOCKMETHOD)
+		const ZklOwnLock *lock = list_nth(locks, i);
+
+		if (lock->tag.locktag_lockmethodid == USER_LOCKMETHOD)
 			return true;
 	}
 	return false;

@@ -9,10 +9,10 @@
  */
 #include "postgres.h"
 
-#include "miscadmin.h"
 #include "parser/parser.h"
 
 #include "backend/link/grammar.h"
+#include "common/try.h"
 
 /* Can the grammar raise an error with this code? A cancel or a lack of memory has another class. */
 static bool
@@ -25,30 +25,33 @@ is_grammar_error(int code)
 		category == ERRCODE_DATA_EXCEPTION;
 }
 
+typedef struct Parse
+{
+	const char *sql;
+	List	   *statements;
+} Parse;
+
+static void
+run_parser(void *arg)
+{
+	Parse	   *parse = arg;
+
+	parse->statements = raw_parser(parse->sql, RAW_PARSE_DEFAULT);
+}
+
 /* The parser holds no resource but memory, so its error needs no subtransaction. */
 bool
 zkl_try_to_parse(const char *sql, List **statements)
 {
-	MemoryContext caller = CurrentMemoryContext;
-	bool		exits = ExitOnAnyError;
-	volatile bool is_parsed = false;
+	Parse		parse = {sql, NIL};
+	bool		is_parsed = zkl_try(run_parser, &parse);
 
-	*statements = NIL;
-	ExitOnAnyError = false;
-	PG_TRY();
+	if (!is_parsed)
 	{
-		*statements = raw_parser(sql, RAW_PARSE_DEFAULT);
-		is_parsed = true;
-		ExitOnAnyError = exits;
-	}
-	PG_CATCH();
-	{
-		ExitOnAnyError = exits;
-		MemoryContextSwitchTo(caller);
 		if (!is_grammar_error(geterrcode()))
 			PG_RE_THROW();
 		FlushErrorState();
 	}
-	PG_END_TRY();
+	*statements = parse.statements;
 	return is_parsed;
 }
