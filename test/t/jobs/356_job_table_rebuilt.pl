@@ -81,6 +81,10 @@ foreach my $kind (sort keys %server)
 	  [ $rewrite, mode => 'retry', before => "SELECT zk_fence_present('$kind.zk_fence_remote', '\@'); TABLE \@.orders; COMMIT" ],
 	  ["BEGIN; TRUNCATE orders; INSERT INTO orders $rows; COMMIT"],
 	  ["CREATE TABLE new AS TABLE orders; $swap"],
+	  ["CREATE TABLE new AS TABLE orders; DROP TABLE orders; ALTER TABLE new RENAME TO orders"],
+	  [ 'CREATE SCHEMA @_new; CREATE TABLE @_new.orders AS TABLE orders; CREATE TABLE @_new.entry (LIKE entry); '
+		  . 'ALTER SCHEMA @ RENAME TO @_old; ALTER SCHEMA @_new RENAME TO @' ],
+	  [ $rewrite, %by_index, tables => 'CREATE TABLE orders (id int CONSTRAINT "a ON b USING c" PRIMARY KEY, amount int)' ],
 	  [ "INSERT INTO new $rows; $swap", tables => "$plain; CREATE TABLE new (LIKE orders)" ],
 	  [ ($partitioned =~ s/orders/new/gr =~ s/early/other/r) . "; INSERT INTO new $rows; $swap", tables => $partitioned ];
 
@@ -98,6 +102,15 @@ foreach my $kind (sort keys %server)
 	  [ 'CREATE TABLE late PARTITION OF orders FOR VALUES FROM (200) TO (300); INSERT INTO orders VALUES (200, 0)',
 		tables => $partitioned ];
 }
+
+# Without a rebuild, the commit does not copy the server's lock table, even if other tables change.
+sql($managed, <<'END', 'managed');
+SET allow_system_table_mods = on;
+CREATE OR REPLACE VIEW pg_catalog.pg_locks AS SELECT * FROM pg_lock_status() WHERE 1 / (pg_backend_pid() - pg_backend_pid()) = 0
+END
+is(trial('managed', 'CREATE TEMP TABLE scratch (); GRANT SELECT ON orders TO PUBLIC; CREATE TABLE other ()'), 'done 100',
+	'managed: pg_locks is not read');
+like(trial('managed', 'VACUUM FULL orders'), qr/division by zero/, 'except after a rebuild');
 
 # Neither the transaction's own changes nor an earlier transaction's reads count.
 my $step = q{SELECT zk_fence_present('extension.zk_fence_remote', '@'); TABLE @.orders; COMMIT};
