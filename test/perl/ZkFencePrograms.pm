@@ -142,12 +142,16 @@ sub random_operation
 	return { %$choice, resources => [$resource] };
 }
 
-# restore($who, $resource, $token): a statement of a dump. With a dump's settings, it uses no token.
+# restore($who, $resource, $token, $has_token): a statement of a dump, with a dump's settings. It is an ordinary write if
+# its transaction has presented a token for the resource.
 sub restore
 {
-	my ($who, $resource, $token) = @_;
-	my $table = pick(qw(statement row key column checked)) . "_$resource";
-	return { sql => "INSERT INTO public.$table VALUES ($who, $token) RETURNING who", resources => [], reads => 1 };
+	my ($who, $resource, $token, $has_token) = @_;
+	my $form = pick(qw(statement row key column checked));
+	my ($off, $on) = map { "SET LOCAL check_function_bodies = $_; SET LOCAL row_security = $_;" } qw(off on);
+	my $sql = "$off INSERT INTO ${form}_$resource VALUES ($who, $token) RETURNING who; $on";
+	return { sql => $sql, resources => [], reads => 1 } if !$has_token;
+	return { sql => $sql, resources => [$resource], events => [ [ write => $resource, $form =~ /^c/ ? $token : () ] ] };
 }
 
 # Returns the operation in a block with EXCEPTION. EXECUTE cannot take the result of DO.

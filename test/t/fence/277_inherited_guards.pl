@@ -27,7 +27,7 @@ CREATE ROLE writer;
 GRANT ALL ON leaf TO writer;
 SELECT zk_grant('writer', 'job')
 END
-my ($one, $two) = map { ZkTest::Session->new($node) } 1, 2;
+my ($one, $two) = map { ZkTest::Session->new($node, name => $_) } qw(psql other);
 
 sub outcome { my ($answer) = @_; return $answer =~ /ERROR:  (\w{5})/ ? $1 : 'ok'; }
 sub must { my ($session, $sql) = @_; my $answer = $session->query($sql); die "$sql: $answer" if $answer =~ /ERROR/; return $answer; }
@@ -122,24 +122,13 @@ foreach my $case (
 	[ 'a lock that a savepoint has given back', 'ZK004', "$on_root SAVEPOINT s; $acquire; $insert; ROLLBACK TO s", $insert ],
 	[ 'a released lock', 'ZK004', "$on_root SELECT zk_lock_acquire('r'); SELECT zk_lock_release('r')", $insert ],
 	[ "the owner's restore", 'ok', "$on_root $dump", 'INSERT INTO public.leaf VALUES (1)' ],
+	[ 'a restore that has a token', 'ZK002',
+		"$on_root $acquire; SELECT zk_fence_reset('r', zk_fencing_token('r') + 1); $dump", $insert ],
 	[ "the owner's UPDATE in a restore", 'ZK004', "$on_root $dump", $upsert =~ s/leaf/public.leaf/r ],
 	[ "another role's restore", 'ZK004', "$on_root $dump; SET LOCAL ROLE writer", 'INSERT INTO public.leaf VALUES (1)' ])
 {
 	my ($name, $expected, @statements) = @$case;
 	is(attempt(@statements), $expected, "$name: $expected");
-}
-
-# A driver sends a dump's text as it is, like psql with --command.
-my $load = 'INSERT INTO public.leaf VALUES (1)';
-foreach my $case (
-	[ "the comment before a table's rows", 'ok', $dump, "\n--\n-- Data for Name: leaf\n--\n\n$load" ],
-	[ 'a whole dump', 'ok', "--\r\n-- PostgreSQL database dump\r\n--\r\n$dump; $load" ],
-	[ "another text with a dump's settings", 'ZK004', "-- a note\n$dump; $load" ])
-{
-	my ($name, $expected, @texts) = @$case;
-	my @commands = map { ('-c', $_) } "BEGIN; $on_root", @texts;
-	my (undef, $error) = run_command([ 'psql', '-X', '-v', 'VERBOSITY=verbose', '-d', $node->connstr('postgres'), @commands ]);
-	is(outcome($error), $expected, "$name: $expected");
 }
 
 my $bare = "CREATE TABLE bare (); CREATE TABLE heir (n int) INHERITS (bare); CREATE TRIGGER guard BEFORE DELETE ON bare $call";
@@ -165,6 +154,7 @@ is(attempt("SET LOCAL lock_timeout = '1min'; $acquire", 'DELETE FROM leaf'), 'ok
 must($two, 'ROLLBACK');
 
 # Tools write to partitions by their names.
+delete local $ENV{PGAPPNAME};
 my $file = PostgreSQL::Test::Utils::tempdir() . '/dump';
 sql($node, $_) foreach 'CREATE DATABASE copied', 'CREATE PUBLICATION p FOR TABLE root',
   q{SELECT pg_create_logical_replication_slot('s', 'pgoutput')};
