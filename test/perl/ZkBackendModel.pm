@@ -22,7 +22,7 @@
 #	other	the other connection's hold, with mode and token
 #	mark	the committed mark
 #	outdated	the mark whose own token is stale, because a higher one has failed with 40001
-#	read	the holder's last read of the guarded table, with its token and whether it has missed a commit
+#	read	the holder's first read of the guarded table, with its token and whether it has missed a commit
 #
 # A transaction has a stack of levels: its own, and one for each savepoint or block. A level has the
 # transaction-level holds, the rows and the marks that a rollback of that level undoes. It also has:
@@ -577,6 +577,7 @@ sub do_read
 	}
 	my $token = $self->watched_token($name);
 	return 0 if !$token || ($self->innermost('passed', $name) // 0) == $token;
+	return 0 if $self->{locks}{$name}{read} && $self->{locks}{$name}{read}{token} == $token;
 	$self->{locks}{$name}{read} = { token => $token, missed => $transaction->{missed} && $transaction->{missed}{tokens}{$name} };
 	return 0;
 }
@@ -588,7 +589,7 @@ sub is_stale
 }
 
 # A token passes if it is at least the mark, and then becomes the mark. A stale one writes nothing.
-# The holder's own token fails once if its last read has missed the commit of a lower one.
+# The holder's own token fails once if its first read has missed the commit of a lower one.
 sub present
 {
 	my ($self, $name, $token) = @_;

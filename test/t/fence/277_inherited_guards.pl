@@ -54,7 +54,7 @@ foreach my $case (
 	[ $on_root, 'leaf', 'TRUNCATE @', 'DELETE FROM leaves' ],
 	[ $on_root, 'middle', 'TRUNCATE @', 'DELETE FROM @ WHERE false' ],
 	[ $on_root =~ s/root/parent/r, 'child', 'TRUNCATE @' ],
-	[ $on_rows, 'child', 'UPDATE parent SET n = 1' ])
+	[ "INSERT INTO child VALUES (0); $on_rows", 'child', 'UPDATE parent SET n = 1' ])
 {
 	my ($guard, $table, @more) = @$case;
 	is(join(' ', attempt($guard, $_), attempt("$guard $acquire", $_)), 'ZK004 ok', "$_ needs the lock")
@@ -118,6 +118,8 @@ foreach my $case (
 	[   'a deferred guard', 'ok', "CREATE CONSTRAINT TRIGGER guard AFTER $all ON parent INITIALLY DEFERRED FOR EACH ROW $call",
 		'DELETE FROM child'
 	],
+	[ 'a guard whose function has a setting', 'ZK004', "$on_root ALTER FUNCTION zk_fence_guard SET search_path = ''", $insert ],
+	[ 'a guard whose function was renamed', 'ZK004', "$on_root ALTER FUNCTION zk_fence_guard RENAME TO other", $insert ],
 	[ 'a role without privileges on the parent', 'ok', "$on_root SET LOCAL ROLE writer; $acquire", $insert ],
 	[ 'a lock that a savepoint has given back', 'ZK004', "$on_root SAVEPOINT s; $acquire; $insert; ROLLBACK TO s", $insert ],
 	[ 'a released lock', 'ZK004', "$on_root SELECT zk_lock_acquire('r'); SELECT zk_lock_release('r')", $insert ],
@@ -152,6 +154,28 @@ is(outcome($two->query("SELECT zk_fence_check('r', $old)")), 'ZK002', 'a write t
 must($two, 'BEGIN; LOCK TABLE ONLY root, ONLY middle');
 is(attempt("SET LOCAL lock_timeout = '1min'; $acquire", 'DELETE FROM leaf'), 'ok', 'the check does not lock the parents');
 must($two, 'ROLLBACK');
+
+# The parent's trigger is read without a lock, so its function can be gone when it is looked up.
+must($two, <<'END');
+CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+CREATE TRIGGER audit AFTER INSERT ON parent EXECUTE FUNCTION audit();
+BEGIN; DROP FUNCTION audit CASCADE; LOCK pg_proc
+END
+$one->send('DELETE FROM child');
+poll_until(sub { $two->query('SELECT count(*) FROM pg_locks WHERE NOT granted') }) or die 'the write does not wait';
+must($two, 'COMMIT');
+is(outcome($one->wait), 'ok', 'a trigger that is dropped meanwhile fails no write');
+
+# The cache keeps what has not changed. The measure is the scans of pg_trigger.
+foreach my $change ('CREATE TEMP TABLE scratch () ON COMMIT DROP', q{CREATE FUNCTION pg_temp.f() RETURNS int RETURN 1})
+{
+	my $scans = q{SELECT pg_stat_get_xact_numscans('pg_trigger_tgrelid_tgname_index'::regclass)};
+	my $write = "$acquire; DELETE FROM leaf WHERE false";
+	must($one, $write =~ s/^/BEGIN; /r . '; COMMIT');
+	must($two, $change);
+	my @answers = split /\n/, must($one, "BEGIN; $scans; $write; $scans; COMMIT");
+	is($answers[-1] - $answers[0], 0, "no trigger is read again after $change");
+}
 
 # Tools write to partitions by their names.
 delete local $ENV{PGAPPNAME};

@@ -28,6 +28,13 @@ CREATE TABLE $_ AS SELECT 1 AS key, 0 AS n, 0::bigint AS token;
 CREATE TRIGGER guard @{[ $guards{$_} =~ s/\@/$_/r ]};
 TABLE
 sql($node, 'CREATE TABLE child () INHERITS (by_statement); CREATE VIEW balance AS TABLE by_row');
+sql($node, <<'END');
+CREATE FUNCTION first(k int) RETURNS int STABLE PARALLEL SAFE RETURN (SELECT n FROM by_row WHERE key = k);
+CREATE FUNCTION second(k int) RETURNS bigint STABLE RETURN (SELECT token FROM by_row WHERE key = k);
+CREATE TABLE parted (key int) PARTITION BY LIST (key);
+CREATE TABLE part PARTITION OF parted DEFAULT;
+CREATE TRIGGER guard BEFORE UPDATE ON part EXECUTE FUNCTION zk_fence_guard('k/1')
+END
 my ($holder, $former, $third) = map { ZkTest::Session->new($node) } 1 .. 3;
 $holder->query('PREPARE look (int) AS SELECT n FROM by_row WHERE key = $1');
 
@@ -72,6 +79,13 @@ check('a commit of a transaction that was open at the read', '40001', \'BEGIN; L
 check('a call after the read', '40001', $read, $late, q{SELECT zk_fence_check('k/1', zk_fencing_token('k/1'))});
 check('a second read does not hide the first', '40001', $read, $late, 'SELECT count(*) FROM by_row', $read, $write);
 check('nor does one with another parameter', '40001', 'EXECUTE look (1)', $late, 'EXECUTE look (2)', $write);
+check('nor does a second function with a standard body', '40001', 'SELECT first(1)', $late, 'SELECT second(1)', $write);
+my $setting = sql($node, q{SELECT name FROM pg_settings WHERE name IN ('force_parallel_mode', 'debug_parallel_query')});
+my $in_worker = "BEGIN; SET LOCAL $setting = on; SELECT %s; COMMIT";
+check('a read in a parallel worker', '40001', sprintf($in_worker, 'first(1)'), $late, $write);
+check("a parallel query without a user's function", 'ok', sprintf($in_worker, 'count(*) FROM scratch'), $late, $write);
+check('a late commit after a COPY of a partitioned table', '40001', q{COPY parted TO '/dev/null'}, $late, $write)
+  if sql($node, 'SHOW server_version_num') >= 190000;
 check('a rollback does not hide the commit', '40001', $read, $late, \'BEGIN; LATE; ROLLBACK', $write);
 check('a prepared transaction', '40001', \q{BEGIN; LATE; PREPARE TRANSACTION 'p'}, $read, \q{COMMIT PREPARED 'p'}, $write);
 check('a read after a pass that was rolled back', '40001', "BEGIN; SAVEPOINT s; $write; ROLLBACK TO s; $read", $late, $write);
@@ -85,7 +99,7 @@ check('a rollback', 'ok', \'BEGIN; LATE', $read, \'ROLLBACK', $write);
 check('a savepoint that was rolled back', 'ok', \'BEGIN; SAVEPOINT s; LATE; ROLLBACK TO s', $read, \'COMMIT', $write);
 check("a late commit after $_", 'ok', $_, $late, $write)
   foreach 'TABLE scratch', 'TABLE unrelated', 'TABLE other_keys', 'EXPLAIN TABLE by_row', 'TABLE by_row FOR UPDATE';
-check('a holder that polls', 'ok', 'EXECUTE look (1)', $late, 'EXECUTE look (1)', $write);
+check('a holder that polls', '40001', 'EXECUTE look (1)', $late, 'EXECUTE look (1)', $write);
 check('a holder that drains a queue itself', 'ok', $read, 'BEGIN; UPDATE by_column SET token = OLD; TABLE by_column; COMMIT', $write);
 check('it can begin before it has the lock', 'ok', q{SELECT zk_lock_release('k/1')}, 'BEGIN; UPDATE by_column SET token = OLD',
 	"SELECT zk_lock_acquire('k/1'); $read; COMMIT", $write);

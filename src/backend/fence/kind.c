@@ -1,11 +1,14 @@
 /*-------------------------------------------------------------------------
  *
- * computed.c
- *	  Recognize a guard with a computed name.
+ * kind.c
+ *	  Decide whether a trigger is a guard.
+ *
+ * A guard is a trigger whose function is zk_fence_guard, or reaches zk_fence_require. The hooks, the snapshot check,
+ * zk_check() and dry runs all ask this file.
  *
  * The catalog does not record what a function in a procedural language calls, so this file reads its source.
  * A name before a parenthesis stands for all functions of that name, in any schema. The search therefore
- * finds too much rather than too little. It runs only for a snapshot that has missed a former holder.
+ * finds too much rather than too little.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -20,10 +23,9 @@
 #include "parser/scansup.h"
 #include "utils/builtins.h"
 #include "utils/catcache.h"
-#include "utils/lsyscache.h"
 #include "utils/syscache.h"
 
-#include "backend/fence/computed.h"
+#include "backend/fence/kind.h"
 #include "common/compat.h"
 
 #define REQUIRE "zk_fence_require"
@@ -145,13 +147,10 @@ read_function(List **functions, Oid function)
 	return found;
 }
 
-bool
-zkl_is_computed_guard(const Trigger *trigger)
+static bool
+reaches_require(const Trigger *trigger)
 {
 	List	   *functions = list_make1_oid(trigger->tgfoid);
-
-	if (func_volatile(trigger->tgfoid) == PROVOLATILE_VOLATILE)
-		return false;
 
 	/* A generic trigger function takes a call, or the name of a function. */
 	for (int i = 0; i < trigger->tgnargs; i++)
@@ -168,4 +167,34 @@ zkl_is_computed_guard(const Trigger *trigger)
 			return true;
 	}
 	return false;
+}
+
+ZklTriggerKind
+zkl_trigger_function_kind(const char *name, const char *source)
+{
+	if (strcmp(source, "zkl_fence_guard") == 0)
+		return ZKL_EXTENSION_GUARD;
+	return strcmp(name, "zk_fence_guard") == 0 ? ZKL_TARGET_GUARD : ZKL_NO_GUARD;
+}
+
+ZklTriggerKind
+zkl_trigger_kind(const Trigger *trigger, bool with_volatile)
+{
+	HeapTuple	tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(trigger->tgfoid));
+	Form_pg_proc function;
+	ZklTriggerKind kind;
+	Datum		source;
+	bool		isnull;
+
+	/* The trigger's table need not be locked. */
+	if (!HeapTupleIsValid(tuple))
+		return ZKL_NO_GUARD;
+	function = (Form_pg_proc) GETSTRUCT(tuple);
+	source = SysCacheGetAttr(PROCOID, tuple, Anum_pg_proc_prosrc, &isnull);
+	kind = zkl_trigger_function_kind(NameStr(function->proname), TextDatumGetCString(source));
+	if (kind == ZKL_NO_GUARD && (with_volatile || function->provolatile != PROVOLATILE_VOLATILE) &&
+		reaches_require(trigger))
+		kind = ZKL_COMPUTED_GUARD;
+	ReleaseSysCache(tuple);
+	return kind;
 }
