@@ -14,6 +14,7 @@ use BenchMeasure;
 use BenchPage;
 use BenchRuns;
 use BenchServer;
+use BenchWide qw(wide_shapes start_wide run_wide);
 
 # Two servers with the same coordinator and the same locks, which take turns. $bin: the programs of
 # the PostgreSQL that has the other zklock. @wanted: the sections whose subjects are compared; none
@@ -42,7 +43,17 @@ sub measure_against
 		$_->stop foreach @servers;
 		compare_fenced($coordinator, $bin) if $is_wanted->('fenced');
 	}
+	compare_wide($bin) if $is_wanted->('wide');
 	compare_batches($bin) if $is_wanted->('batch');
+	return;
+}
+
+sub compare_wide
+{
+	my ($bin) = @_;
+	my @servers = map { start_wide(ensemble($coordinators[-1], 1), $_) } undef, $bin;
+	compare($_->[0], both($_->[0], \&run_wide, @servers, $_), 'median') foreach wide_shapes();
+	$_->stop foreach @servers;
 	return;
 }
 
