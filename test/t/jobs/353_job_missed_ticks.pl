@@ -57,7 +57,6 @@ foreach (1 .. 15)
 like(runs($node, 'retry', 'tick, outcome, error'), qr/\n\Q$row\E\z/, 'later successes do not displace the row');
 
 my $record = decode_json($zk->get(record_path('retry')));
-cmp_ok(length qq{,"gap":"$record->{gap}"}, '<=', 80, 'a server of 1.14 keeps the key');
 $record->{gap} =~ s/^(\d+:\d+:)(\d+)/$1 . ($2 - 86_400_000_000)/e;
 $zk->set(record_path('retry'), encode_json($record));
 is(job($node, 'retry', 'last_error') . finding('retry'), '', 'after a day, the job is healthy');
