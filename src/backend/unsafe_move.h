@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * unsafe_move.h
- *	  Refuse, or warn of, a move under a lock that can destroy its rows.
+ *	  Refuse a move under a lock that can destroy its rows.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -20,8 +20,5 @@ extern uint64 zkl_refused_moves;
 
 /* Raises the latest of those errors again, unless one of its tables is gone. */
 extern void zkl_unsafe_move_refuse_again(void);
-
-/* The transaction is over. */
-extern void zkl_unsafe_move_forget(void);
 
 #endif							/* ZKL_UNSAFE_MOVE_H */
