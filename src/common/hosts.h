@@ -80,11 +80,7 @@ extern void zkl_hosts_plain(const char *hosts, char *plain);
 extern int	zkl_hosts_members(const char *hosts);
 extern void zkl_hosts_member(const char *hosts, int i, ZklHostPort *member);
 
-/*
- * Write the hosts of a checked list for another scheme, without a chroot. Unless "keep_ports"
- * is set, the default port of the old scheme becomes that of the new one.
- */
-extern void zkl_hosts_rewrite(const char *hosts, ZklScheme scheme, bool keep_ports, char *buf,
-							  size_t size);
+/* Write a checked list for another scheme, without a chroot. The old scheme's default port becomes the new one's. */
+extern void zkl_hosts_rewrite(const char *hosts, ZklScheme scheme, char *buf, size_t size);
 
 #endif							/* ZKL_HOSTS_H */

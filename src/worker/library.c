@@ -89,7 +89,7 @@ suggest_other_coordinator(ZklCoordinatorKind kind)
 
 	if (is_installed(kind) || !is_installed(other))
 		return false;
-	zkl_hosts_rewrite(zkl_hosts, zkl_hosts_use_tls(zkl_hosts) ? with_tls : plain, false, hosts, sizeof(hosts));
+	zkl_hosts_rewrite(zkl_hosts, zkl_hosts_use_tls(zkl_hosts) ? with_tls : plain, hosts, sizeof(hosts));
 	if (!zkl_hosts_are_set)
 		strlcpy(hosts, "etcd://HOST:2379", sizeof(hosts));
 	text = psprintf("only zklock_%s is installed: install postgresql-%s-zklock-%s, or restart with zklock.hosts = '%s'",

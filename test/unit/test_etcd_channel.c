@@ -993,7 +993,7 @@ main(void)
 	test_tls();
 	check_stranger("HTTP/1.1 400 Bad Request\r\n\r\n", 28, "a server that speaks HTTP/1");
 	check_stranger("\x15\x03\x01\x00\x02\x02\x0a", 7, "a server that expects TLS");
-	check_stranger("", 0, "closed the connection without sending any data; if it expects TLS");
+	check_stranger("", 0, "closed the connection without sending any data; check the scheme");
 
 	/* TLS where there is none */
 	connect_to(address, &files);

@@ -231,13 +231,13 @@ test_rewrite(void)
 {
 	char		text[64];
 
-	zkl_hosts_rewrite("a, ::1:7/chroot", ZKL_SCHEME_ETCD, true, text, sizeof(text));
-	CHECK_STR(text, "etcd://a:2181,[::1]:7", "for etcd, with the same ports");
-	zkl_hosts_rewrite("a:2181,b:7", ZKL_SCHEME_ETCDS, false, text, sizeof(text));
+	zkl_hosts_rewrite("a, ::1:7/chroot", ZKL_SCHEME_ETCD, text, sizeof(text));
+	CHECK_STR(text, "etcd://a:2379,[::1]:7", "for etcd, without the chroot");
+	zkl_hosts_rewrite("a:2181,b:7", ZKL_SCHEME_ETCDS, text, sizeof(text));
 	CHECK_STR(text, "etcds://a:2379,b:7", "with etcd's default port");
-	zkl_hosts_rewrite("http://a/, http://b:7,", ZKL_SCHEME_ZOOKEEPER, false, text, sizeof(text));
+	zkl_hosts_rewrite("http://a/, http://b:7,", ZKL_SCHEME_ZOOKEEPER, text, sizeof(text));
 	CHECK_STR(text, "a:2181,b:7", "for ZooKeeper");
-	zkl_hosts_rewrite("a,b,c", ZKL_SCHEME_ETCD, true, text, 10);
+	zkl_hosts_rewrite("a,b,c", ZKL_SCHEME_ETCD, text, 10);
 	CHECK_STR(text, "etcd://a:", "a list that does not fit is cut");
 }
 

@@ -26,6 +26,7 @@
 
 #include <nghttp2/nghttp2.h>
 
+#include "common/trouble.h"
 #include "etcd/grpc/frame.h"
 
 /* What a peer may send before it must wait for us: more than a burst of events. */
@@ -777,7 +778,7 @@ static void
 break_by_peer(ZklEtcdChannel *channel, const char *why)
 {
 	if (channel->tls == NULL && channel->nfirst == 0)
-		why = "the server closed the connection without sending any data; if it expects TLS, use etcds:// in zklock.hosts";
+		why = "the server closed the connection without sending any data; " ZKL_SCHEME_HINT;
 	zkl_etcd_channel_break(channel, why);
 }
 

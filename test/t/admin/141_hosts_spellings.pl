@@ -1,5 +1,5 @@
 # Spellings of zklock.hosts that come from other programs reach the same locks, and the address of the
-# other coordinator is reported with the corrected line.
+# other coordinator gets a hint about the scheme.
 
 use strict;
 use warnings;
@@ -39,20 +39,11 @@ foreach my $hosts (on_etcd()
 		"t|<$hosts>", "'$hosts' sees the other server's lock, and SHOW keeps the spelling");
 }
 
-my $offset = -s $node->logfile;
 my $correct = $zk->hosts;
 start_with(on_etcd() ? $address : "http://$address");
-my $line = qr/\Q$address\E is $coordinator, not \w+: set zklock\.hosts = '\Q$correct\E' and restart/;
-session_becomes($node, 'trouble', $line, 'the other coordinator: zk_session has the corrected line');
-like((timed_query($node, q{SELECT zk_lock_acquire('x', timeout => '1 s')}))[0], qr/ZK003.*$line/s, 'the error has it');
-is(scalar(() = log_since($node, $offset) =~ /$line/g), 2, 'the log has it from the worker and from that error');
-
-# The corrected line of this list does not fit into zk_session.
-my $many = join ',', ($address) x 20;
-my $remedy = on_etcd() ? 'put etcd:// at the start of' : 'remove the scheme from';
-start_with(on_etcd() ? $many : "http://$many");
-session_becomes($node, 'trouble', qr/is $coordinator, not \w+: $remedy zklock\.hosts and restart/,
-	'a long list gets the correction in words');
+my $hint = qr{check the scheme in zklock\.hosts: etcd:// for etcd, none for ZooKeeper, and etcds:// or zookeepers:// with TLS};
+session_becomes($node, 'trouble', $hint, 'the other coordinator: zk_session has the hint');
+like((timed_query($node, q{SELECT zk_lock_acquire('x', timeout => '1 s')}))[0], qr/ZK003.*$hint/s, 'the error has it');
 
 # A reload enables a disabled server only if all its settings are in effect, in whatever spelling.
 start_with("$correct;");
@@ -71,12 +62,11 @@ if (on_etcd())
 	my $tls = coordinator(etcd => { tls => 1, name => 'tls' })->start;
 	my $with_tls = $tls->hosts;
 	start_with($with_tls =~ s{^etcds://}{}r);
-	session_becomes($node, 'trouble', qr/expects TLS.*set zklock\.hosts = '\Q$with_tls\E'/,
-		'etcd with TLS, without a scheme');
+	session_becomes($node, 'trouble', $hint, 'etcd with TLS, without a scheme');
 }
 else
 {
-	$offset = -s $node->logfile;
+	my $offset = -s $node->logfile;
 	start_with("$address/kafka ");
 	session_becomes($node, 'trouble', qr{chroot "/kafka "}, 'a chroot that ends in a blank is quoted');
 	like(log_since($node, $offset), qr{WARNING: .*chroot "/kafka " in zklock\.hosts ends in a blank}, 'and gets a warning');

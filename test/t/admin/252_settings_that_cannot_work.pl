@@ -73,7 +73,7 @@ logs(qr/WARNING: .*zklock\.commit_margin \(9000 ms\) is longer than any lease/, 
 
 unlike(log_since($node, 0), qr/has no effect/, 'with etcds:// the TLS files get no warning');
 reload_with("zklock.hosts = '" . ($etcd->hosts =~ s/^etcds/etcd/r) . q{'});
-session_becomes($node, 'trouble', qr{expects TLS.*etcds://}, 'etcd:// against TLS');
+session_becomes($node, 'trouble', qr{check the scheme.*etcds://}, 'etcd:// against TLS');
 logs(qr/WARNING: .*zklock\.ssl_ca_file has no effect.*\n.*not encrypted/, 'TLS files beside etcd://');
 
 $node->stop('immediate');

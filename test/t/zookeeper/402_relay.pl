@@ -45,7 +45,7 @@ like(log_since($node, 0), qr/reinitializing the client library/, "the library's 
 ok(eventually(sub { listening($node) == 1 }), 'the ports of the earlier handles are closed');
 keeps_secrets($node, ZkSecurity::PASSWORD, 'revoked');
 
-# The probe for the other coordinator would send HTTP and an invalid ClientHello.
+# No other part of the worker may greet such an address in clear text.
 my $listener = IO::Socket::INET->new(LocalAddr => '127.0.0.1', Listen => 10, Timeout => $patience) or die "cannot listen: $!";
 restart_with($other, "zklock.session_timeout = 6s\nzklock.hosts = 'zookeepers://127.0.0.1:" . $listener->sockport . q{'});
 my @lengths = map {
