@@ -1,5 +1,5 @@
 # A job whose batch has a table in its own database stays with that database. It follows it through a failover
-# and pg_upgrade, and fails on an independent server.
+# and pg_upgrade, and fails on an independent server or a clone.
 #
 # Either coordinator will do.
 
@@ -67,9 +67,28 @@ sub upgrade
 	return $upgraded;
 }
 
+# Starts an independent server from a copy of the files.
+sub clone
+{
+	my ($node, $name) = @_;
+	my $clone = PostgreSQL::Test::Cluster->new($name);
+	$node->backup($name);
+	$clone->init_from_backup($node, $name);
+	$clone->append_conf('postgresql.conf', "zklock.server_name = '$name'");
+	$clone->start;
+	wait_for_lease($clone);
+	return $clone;
+}
+
 sql($first, "$tables; $schedule");
+my $early = clone($first, 'early');
 like(night($other), qr/ERROR:  42P01/, 'a server without the tables fails');
 works($first, 'and does not keep the job from the right one');
+like(night($early), $refused, 'a clone from before the first night is refused');
+my $late = clone($first, 'late');
+works($first, 'the original goes on');
+like(night($late), $refused, 'a later clone that has missed a night is refused');
+$_->stop foreach $early, $late;
 
 sql($other, "$tables; INSERT INTO item DEFAULT VALUES; CREATE EXTENSION dblink");
 like(night($other), $refused, 'an independent server is refused');
