@@ -1,4 +1,5 @@
 # With a login, a new installation's znodes are closed to other clients. An open installation stays open.
+# In any other, new znodes copy the root's ACL.
 
 use strict;
 use warnings;
@@ -75,13 +76,51 @@ says($two, qr/credentials_file is not set.*zklock\.acl = open\z/, 'no login');
 restart_as($two, 'bob', '/apps/beside');
 is(access_after_use($two, '/apps/beside'), 'closed', 'another installation can share the parent of the root');
 
-# The manual's way to open an installation
-$_->stop foreach $one, $two;
-my $shell = "addauth digest alice:secret\nsetAcl -R /apps/new world:anyone:cdrwa\nquit\n";
+sub as_administrator
 {
+	my (@commands) = @_;
+	my $input = join "\n", 'addauth digest alice:secret', @commands, "quit\n";
 	local $ENV{CLASSPATH} = $zk->class_path;
-	IPC::Run::run([ '/usr/share/zookeeper/bin/zkCli.sh', '-server', $zk->direct_hosts ], '<', \$shell, '>&', \my $output);
+	IPC::Run::run([ '/usr/share/zookeeper/bin/zkCli.sh', '-server', $zk->direct_hosts ], '<', \$input, '>&', \my $output);
+	return $output;
 }
+
+# The first server creates a lock's directory, two contenders at once and a job. Can the second one use them?
+sub shares
+{
+	my ($label) = @_;
+	my $name = 'name' . ++$names;
+	wait_for_lease($_) foreach $one, $two;
+	my ($holder, $rival) = map { ZkTest::Session->new($_) } $one, $two;
+	my $job = schedule_hourly($name);
+	$holder->query("SELECT zk_lock_acquire(n) FROM unnest('{$name/a, $name/b}'::text[]) n; $job") !~ /ERROR/ or die "no lock $name";
+	is($rival->query("SELECT zk_lock_try_acquire('$name/a') IS NULL, (SELECT count(*) FROM zk_lock_queue('$name/b'))"), 't|1', "$label: the locks are seen");
+	$holder->quit;
+	unlike($rival->query("SELECT zk_lock_acquire('$name/a'); SELECT zk_job_pause('$name')"), qr/ERROR/, "$label: and shared, like the job");
+	$rival->quit;
+	return;
+}
+
+# The manual's way to admit two logins
+$_->stop foreach $one, $two;
+as_administrator('addauth digest bob:secret', 'setAcl -R /apps/new auth::cdrwa');
+$_->start foreach $one, $two;
+restart_as($two, 'bob', '/apps/new');
+shares('two logins');
+is(access_after_use($two, '/apps/new'), 'closed', 'two logins: other clients stay out');
+restart_worker($one);
+shares('two logins, a new worker');
+
+# Without ADMIN, ZooKeeper hides the digests.
+as_administrator('addauth digest bob:secret', 'create /hidden x auth::cdrw');
+restart_as($one, 'alice', '/hidden');
+is(access_after_use($one, '/hidden'), 'closed', 'a root with hidden digests is usable, and closed');
+like(log_since($one, 0), qr{only a part of the ACL of "/hidden"}, 'the log says that others can be locked out');
+
+# The manual's way to open an installation
+restart_as($one, 'alice', '/apps/new');
+$_->stop foreach $one, $two;
+as_administrator('setAcl -R /apps/new world:anyone:cdrwa');
 $_->start foreach $one, $two;
 restart_as($two, 'bob', '/apps/new');
 is(access_after_use($_, '/apps/new'), 'open', 'an opened installation serves different logins: server ' . $_->name) foreach $one, $two;
@@ -95,9 +134,10 @@ $zk->create('/prepared');
 restart_as($one, 'alice', '/prepared');
 is(access_after_use($one, '/prepared'), 'open', 'so does an empty root that is open');
 
-$zk->zkcli_sh('create', '/readable', 'x', 'world:anyone:r,ip:127.0.0.1:cdrwa');
+$zk->zkcli_sh('create', '/readable', 'x', 'world:anyone:r,ip:127.0.0.1:cr');
 restart_as($one, 'alice', '/readable');
-is(access_after_use($one, '/readable'), 'closed', 'a root that anyone can only read is not open');
+is(access_after_use($one, '/readable'), 'open', 'below a root that anyone can read, anyone can read');
+is(($zk->zkcli([ 'set', "/readable/.zklock/jobs/name$names", 'x' ]))[0], NO_AUTH, 'a root that anyone can only read is not open');
 
 restart_as($one, 'alice', '/earlier', 'open');
 is(access_after_use($one, '/earlier'), 'open', 'zklock.acl = open keeps a new installation open');
