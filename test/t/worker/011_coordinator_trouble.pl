@@ -56,7 +56,7 @@ unless (on_etcd())
 	my $address = '127.0.0.1:' . $stranger->sockport;
 	restart_with(hosts => $address);
 	my $trouble = sub { return sql($node, 'SELECT trouble FROM zk_session') };
-	ok(defined poll_until(sub { $trouble->() eq "$address does not answer" }), 'accepted by nobody: and says so') or diag $trouble->();
+	ok(defined poll_until(sub { $trouble->() =~ /^\Q$address\E does not answer; check the scheme/ }), 'accepted by nobody: and says so') or diag $trouble->();
 	my $pid = fork // die "fork: $!";
 	if ($pid == 0)
 	{
