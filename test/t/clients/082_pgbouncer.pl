@@ -1,6 +1,6 @@
 # doc/examples/pgbouncer.ini as it stands, but for addresses and passwords, and what it says: locks for a
 # transaction behave; without server_reset_query_always a backend-level lock is inherited by the next client, which
-# acquires it at once; with it, nobody inherits it and nobody keeps it. Skipped where there is
+# cannot acquire it; with it, nobody inherits it and nobody keeps it. Skipped where there is
 # no pgbouncer; test/run does not install it, since the package starts a service.
 #
 # Either coordinator will do.
@@ -26,7 +26,7 @@ my ($host, $pg_port, $user) = ($node->host, $node->port, scalar getpwuid $<);
 {
 	package Pool;
 	sub new { my ($class, %self) = @_; return bless \%self, $class; }
-	sub connstr { my ($self) = @_; return "host=$self->{dir} port=$self->{port} dbname=$self->{database}"; }
+	sub connstr { my ($self) = @_; return "host=$self->{dir} port=$self->{port} dbname=$self->{database} $self->{options}"; }
 }
 
 # Start it with the example, one server connection for all clients of a database, and with what the test
@@ -45,7 +45,7 @@ sub pooler
 	}
 	append_to_file("$dir/pgbouncer.ini", "$ini\nunix_socket_dir = $dir\nlogfile = $dir/log\n");
 	start_pgbouncer($dir, $port);
-	return sub { return ZkTest::Session->new(Pool->new(dir => $dir, port => $port, database => $_[0])); };
+	return sub { return ZkTest::Session->new(Pool->new(dir => $dir, port => $port, database => $_[0], options => $_[1] // '')); };
 }
 
 my $client = pooler();
@@ -81,9 +81,49 @@ $other->query(q{SELECT zk_lock_release('batch')});
 $client = pooler(server_reset_query_always => 0);
 ($one, $two) = map { $client->('jobs') } 1, 2;
 $token = $one->query(q{SELECT zk_lock_acquire('batch')});
-is($two->query(q{SELECT zk_lock_acquire('batch')}), $token, 'no reset: the next client gets the same lock at once');
+my $refused = qr/ERROR:  55000: lock "\w+" may be held by another client/;
+is($one->query(q{SELECT zk_lock_acquire('batch')}), $token, 'no reset: the holder can acquire its lock again');
+like($two->query("SELECT $_"), $refused, "no reset: the next client is refused $_")
+  foreach q{zk_lock_acquire('batch')}, q{zk_lock_try_acquire('batch')}, q{zk_xact_lock_acquire('batch')};
+like($two->query(q{SELECT zk_lock_acquire('second')}), qr/^\d+$/, 'no reset: it can acquire another name');
+like($one->query(q{SELECT zk_lock_acquire('second')}), $refused, 'no reset: which the first client is refused');
+is($one->query('SHOW application_name'), 'zktest', 'no reset: its settings stay as they were');
 $_->quit foreach $one, $two;
 is($client->('jobs')->query(q{SELECT zk_lock_is_held('batch')}), 't', 'no reset: when both have left, the third has it');
 is($other->query(q{SELECT zk_lock_try_acquire('batch') IS NULL}), 't', 'no reset: and other servers wait for nobody');
+
+# Each case has the clients' connection options and environment, and what the holder does after its acquire.
+my $locks = 0;
+foreach my $case (
+	[ 'clients without a name', q{application_name=''}, {}, 'SELECT' ],
+	[ 'a holder without a name that changes its style', q{application_name=''}, {}, 'SET DateStyle = German' ],
+	[ 'clients that begin with a DateStyle, as those of JDBC do', '', { PGDATESTYLE => 'ISO' }, 'SELECT' ],
+	[ 'a holder that changes its name', '', { PGDATESTYLE => 'SQL' }, q{SET application_name = 'step'} ],
+	[ 'a holder with SET LOCAL', '', {}, 'BEGIN; SET LOCAL DateStyle = German; COMMIT' ])
+{
+	my ($label, $options, $environment, $statement) = @$case;
+	local @ENV{ keys %$environment } = values %$environment;
+	my $acquire = sprintf q{SELECT zk_lock_try_acquire('lock%d')}, ++$locks;
+	($one, $two) = map { $client->('jobs', $options) } 1, 2;
+	$two->query('SELECT');
+	$one->query("$acquire; $statement");
+	like($two->query($acquire), $refused, "$label: the second client is refused");
+	$one->query('SELECT zk_lock_release_all()');
+	like($two->query($acquire), qr/^\d+$/, "$label: until the lock is released");
+	$_->quit foreach $one, $two;
+}
+
+# A client that has its backend to itself can change its settings.
+my %alone = (directly => ZkTest::Session->new($node), 'in session mode' => $client->('jobs_batch'));
+foreach my $way (sort keys %alone)
+{
+	$token = $alone{$way}->query(q{SELECT zk_lock_acquire('own')});
+	$alone{$way}->query($_)
+	  foreach q{SET application_name = 'step'}, q{SET DateStyle = 'ISO'}, q{SET DateStyle = 'German, DMY'}, 'RESET ALL',
+	  q{BEGIN; SET DateStyle = 'ISO, MDY'; SET application_name = 'next'; COMMIT};
+	is($alone{$way}->query(q{SELECT zk_lock_acquire('own'), current_setting('DateStyle'), current_setting('application_name')}),
+		"$token|ISO, MDY|next", "$way: a holder that has changed its settings acquires its lock again");
+	$alone{$way}->quit;
+}
 
 done_testing();
