@@ -210,11 +210,11 @@ sub files_below
 # Compile test/faults/$name.c into a library for the server; returns where it is.
 sub shared_library
 {
-	my ($name) = @_;
+	my ($name, @arguments) = @_;
 	my $library = PostgreSQL::Test::Utils::tempdir($name) . "/$name.so";
 	my $pg_config = $ENV{PGCONFIG} || 'pg_config';
 	chomp(my $include = `$pg_config --includedir-server`);
-	system('cc', '-std=gnu23', '-O1', '-shared', '-fPIC', "-I$include", '-Isrc', '-o', $library, "test/faults/$name.c") == 0
+	system('cc', '-std=gnu23', '-O1', '-shared', '-fPIC', "-I$include", '-Isrc', '-o', $library, "test/faults/$name.c", @arguments) == 0
 	  or croak "cannot compile test/faults/$name.c";
 	return $library;
 }

@@ -14,11 +14,7 @@ use ZkTest;
 
 plan skip_all => 'an instrumented server has its own preloaded library' unless ZkTest::Clock->possible;
 
-my $library = PostgreSQL::Test::Utils::tempdir() . '/calendar.so';
-my $pg_config = $ENV{PGCONFIG} || 'pg_config';
-chomp(my $include = `$pg_config --includedir-server`);
-system(qw(cc -std=gnu23 -O1 -shared -fPIC -D_GNU_SOURCE -Isrc), "-I$include", '-o', $library, qw(test/faults/calendar.c src/backend/job/rules/calendar.c src/backend/job/schedule.c)) == 0
-  or die 'cannot compile the calendar';
+my $library = ZkTest::shared_library('calendar', qw(-D_GNU_SOURCE src/backend/job/rules/calendar.c src/backend/job/schedule.c));
 
 my $ledger = start_ledger('CREATE TABLE entry (job text, tick timestamptz)', "timezone = 'UTC'");
 sql($ledger, <<"END");

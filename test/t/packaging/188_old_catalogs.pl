@@ -65,6 +65,8 @@ my @cases = (
 	[ 'not due|', $schedule, (q{CALL zk_job_run_due(NAME, 'SELECT')}) x 2 ],
 	[ '1|0', 'TRUNCATE source, copy', $schedule =~ s/\)$/, mode => 'target')/r,
 		(q{CALL zk_job_run_due(NAME, 'INSERT INTO remote.source VALUES (1)', 'remote.zk_fence_remote')}) x 2, $counts ],
+	[ '1|0', 'TRUNCATE source, copy', $schedule =~ s/\)$/, mode => 'target')/r,
+		(q{CALL zk_job_run_remote(NAME, 'INSERT INTO source VALUES (1)', 'remote')}) x 2, $counts ],
 	[ 'failing', $schedule, 'SELECT zk_job_begin(NAME)', q{SELECT zk_job_end(NAME, 'disk full')}, $state ],
 	[ 'paused', $schedule, 'SELECT zk_job_pause(NAME)', $state ],
 	[ 'idle', $schedule, 'SELECT zk_job_pause(NAME), zk_job_skip(NAME, now()), zk_job_resume(NAME)', $state ],
@@ -124,6 +126,7 @@ foreach my $release (@releases)
 CREATE TABLE source (id int PRIMARY KEY);
 CREATE TABLE copy (id int PRIMARY KEY);
 CREATE EXTENSION postgres_fdw;
+CREATE EXTENSION dblink;
 CREATE SERVER remote FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '@{[ $node->host ]}', port '@{[ $node->port ]}', dbname '$database');
 CREATE USER MAPPING FOR CURRENT_USER SERVER remote;
 CREATE SCHEMA remote;
