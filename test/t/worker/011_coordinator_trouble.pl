@@ -63,7 +63,7 @@ unless (on_etcd())
 		close $_ while $_ = $stranger->accept;
 		POSIX::_exit(0);
 	}
-	ok(defined poll_until(sub { $trouble->() =~ /^\Q$address\E closes the connection; it has no quorum, has too many clients/ }),
+	ok(defined poll_until(sub { $trouble->() =~ /^\Q$address\E closes the connection; it may have no quorum, or too many clients/ }),
 		'closed before the handshake: what that may mean') or diag $trouble->();
 	kill 'KILL', $pid;
 	waitpid $pid, 0;
