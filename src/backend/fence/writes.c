@@ -30,6 +30,7 @@
 #include "backend/fence/inherited.h"
 #include "backend/fence/tables.h"
 #include "backend/fence/writes.h"
+#include "backend/holds.h"
 #include "common/compat.h"
 
 /* A node that can update or delete rows of other tables than the named one. It is in its query's memory. */
@@ -126,6 +127,7 @@ begin_node(PlanState *node)
 {
 	ModifyTableState *modify = (ModifyTableState *) node;
 	Oid			named;
+	int			events;
 
 	/* TimescaleDB puts its own node above the modification. */
 	for (int i = 0; IsA(node, CustomScanState) && i < list_length(((CustomScanState *) node)->custom_ps); i++)
@@ -133,10 +135,14 @@ begin_node(PlanState *node)
 	if (!IsA(node, ModifyTableState))
 		return;
 	named = exec_rt_fetch(((ModifyTable *) node->plan)->nominalRelation, node->state)->relid;
+	events = events_of_plan((ModifyTable *) node->plan);
 	if (zkl_is_child(named))
-		zkl_inherited_check_named(named, events_of_plan((ModifyTable *) node->plan));
-	if (modify->mt_nrels > 1 || RelationGetRelid(modify->resultRelInfo->ri_RelationDesc) != named)
-		watch_rows(modify, named);
+		zkl_inherited_check_named(named, events);
+	if (modify->mt_nrels == 1 && RelationGetRelid(modify->resultRelInfo->ri_RelationDesc) == named)
+		return;
+	watch_rows(modify, named);
+	for (int i = 0; zkl_nholds > 0 && i < modify->mt_nrels; i++)
+		zkl_inherited_check_planned(RelationGetRelid(modify->resultRelInfo[i].ri_RelationDesc), named, events);
 }
 
 void
@@ -167,6 +173,8 @@ static void
 end_watch(Watch *watch)
 {
 	const ModifyTableState *modify = watch->modify;
+	bool		has_moved = modify->mt_root_tuple_slot != NULL &&
+		(events_of_plan((ModifyTable *) modify->ps.plan) & TRIGGER_TYPE_INSERT) == 0;
 
 	if (((ModifyTable *) modify->ps.plan)->fdwDirectModifyPlans != NULL)
 		(void) note_direct_modifications(outerPlanState(modify), watch);
@@ -177,6 +185,9 @@ end_watch(Watch *watch)
 		/* Routing reuses a result relation, and then gives it a batch size. */
 		int			events = watch->events[i] | (target->ri_BatchSize > 0 ? TRIGGER_TYPE_INSERT : 0);
 
+		/* Once a row has moved, any updated one may have left its table. */
+		if ((events & TRIGGER_TYPE_UPDATE) != 0 && has_moved)
+			events |= TRIGGER_TYPE_DELETE;
 		if (events != 0)
 			zkl_inherited_check_changed(RelationGetRelid(target->ri_RelationDesc), watch->named, events);
 	}

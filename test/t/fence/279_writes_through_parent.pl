@@ -84,6 +84,8 @@ is(join('/', map { needs("DELETE FROM parent WHERE region = $_") } 1, 3), '1/', 
 is(join('/', map { needs("EXECUTE remove_far ($_)") } 4, 3), '4/', 'a foreign partition');
 is(needs('ALTER TABLE one DISABLE TRIGGER guard; DELETE FROM sale'), '2', 'a disabled guard');
 is(needs(q{DELETE FROM sale WHERE region = 1 AND zk_xact_lock_acquire('1') > 0}), '', 'the statement can acquire the lock');
+is(needs(q{CREATE OR REPLACE TRIGGER guard BEFORE DELETE ON one EXECUTE FUNCTION zk_fence_guard('1');} . $_->[0]), $_->[1], "a guard for DELETE: $_->[0]")
+  foreach [ 'EXECUTE move (1, 3)', '1' ], [ 'EXECUTE change (1)', '' ];
 
 # What COPY knows of the partitions does not outlast a change of one.
 is(needs(copy(3)), '', 'a COPY into a partition without a guard');
@@ -94,6 +96,14 @@ is(must($two, q{SELECT status FROM zk_check() WHERE subject ~ '^(guards|table )'
 my $old = must($two, q{SELECT zk_xact_lock_acquire('1')});
 must($one, q{BEGIN; SELECT zk_xact_lock_acquire('1'); EXECUTE change (1); COMMIT});
 like($two->query("SELECT zk_fence_check('1', $old)"), qr/ZK002/, 'a write through the parent raises the mark');
+
+# The statement's snapshot lacks a former holder's row, so it finds nothing to delete.
+$old = must($two, q{SELECT zk_xact_lock_acquire('1')});
+must($two, "BEGIN; SELECT zk_fence_check('1', $old); INSERT INTO one VALUES (1, 7)");
+$one->send(q{SELECT zk_lock_acquire('1'); DELETE FROM sale WHERE region = 1 AND n = 7});
+ok($node->poll_query_until('postgres', q{SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock'}), 'a holder waits for the former one');
+must($two, 'COMMIT');
+like($one->wait, qr/40001/, 'and does not miss its late commit');
 
 $_->quit foreach $one, $two;
 $node->stop;
