@@ -157,7 +157,10 @@ zkl_pooler_note_set(VariableSetStmt *set)
 
 		is_replay |= !has_sent_tag;
 
-		/* A holder has come to another backend. Its name must not keep the blank. */
+		/*
+		 * A holder has come to another backend. Its name must not keep the
+		 * blank.
+		 */
 		if (has_sent_tag && length > 0 && value[length - 1] == ' ')
 			value[length - 1] = '\0';
 	}
