@@ -23,7 +23,6 @@ typedef struct Call
 	void		(*run) (void *);
 	void	   *argument;
 	bool		is_trial;
-	int			lock_timeout_ms;
 } Call;
 
 static void
@@ -31,22 +30,11 @@ run_call(void *arg)
 {
 	const Call *call = arg;
 
-	if (!call->is_trial)
-	{
-		call->run(call->argument);
-		ReleaseCurrentSubTransaction();
-		return;
-	}
-
-	/*
-	 * Set the variable directly. After set_config_option(), PostgreSQL 15
-	 * goes through all settings at the rollback.
-	 */
-	LockTimeout = call->lock_timeout_ms;
 	call->run(call->argument);
-
-	/* The timeout can fire just after the lock was granted. */
-	CHECK_FOR_INTERRUPTS();
+	if (call->is_trial)
+		CHECK_FOR_INTERRUPTS(); /* a timeout can fire just after the grant */
+	else
+		ReleaseCurrentSubTransaction();
 }
 
 static ErrorData *
@@ -70,7 +58,7 @@ run_in_subtransaction(Call *call)
 ErrorData *
 zkl_subtransaction(void (*run) (void *), void *argument)
 {
-	Call		call = {run, argument, false, 0};
+	Call		call = {run, argument, false};
 
 	return run_in_subtransaction(&call);
 }
@@ -78,10 +66,16 @@ zkl_subtransaction(void (*run) (void *), void *argument)
 ErrorData *
 zkl_trial(void (*run) (void *), void *argument, int lock_timeout_ms)
 {
-	Call		call = {run, argument, true, lock_timeout_ms};
+	Call		call = {run, argument, true};
 	int			lock_timeout = LockTimeout;
-	ErrorData  *error = run_in_subtransaction(&call);
+	ErrorData  *error;
 
+	/*
+	 * Set the variable directly. After set_config_option(), PostgreSQL 15
+	 * goes through all settings at the rollback.
+	 */
+	LockTimeout = lock_timeout_ms;
+	error = run_in_subtransaction(&call);
 	LockTimeout = lock_timeout;
 	if (error != NULL && error->sqlerrcode == ERRCODE_QUERY_CANCELED)
 		ReThrowError(error);
