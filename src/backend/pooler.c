@@ -10,7 +10,10 @@
  * middle, because drivers look at both ends of that value.
  *
  * One parameter would not do, because a direct client can set it too. But PgBouncer before 1.22 does not replay an
- * empty application_name. So DateStyle alone counts if it is set to the reported form of its value or its default.
+ * empty application_name. Where that is the connection's default, DateStyle alone counts if it is set to the
+ * reported form of its value or its default.
+ *
+ * A replay is a simple query of nothing but SET statements, each of which ends with a semicolon.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -35,12 +38,12 @@ static char tag[TAG_LENGTH + 1];
 static const PQcommMethods *next_methods = NULL;
 static bool is_tagged = false;	/* the client was told the tag */
 static bool must_report = false;
-static bool was_idle = false;	/* outside a transaction, before this message */
 
 /* What the client's current message has done. */
 static bool has_set_style = false;
 static bool has_sent_tag = false;
 static bool is_replay = false;
+static bool has_other_reply = false;	/* than those of SET */
 
 static void
 choose_tag(void)
@@ -72,14 +75,13 @@ end_message(bool is_idle)
 {
 	bool		holds = false;
 
-	if (is_replay && is_tagged && was_idle && is_idle)
+	if (is_replay && is_tagged && !has_other_reply && is_idle)
 	{
 		for (int i = 0; i < zkl_nholds; i++)
 			zkl_holds[i].is_passed_on = true;
 		choose_tag();
 	}
-	has_set_style = has_sent_tag = is_replay = false;
-	was_idle = is_idle;
+	has_set_style = has_sent_tag = is_replay = has_other_reply = false;
 	if (!is_idle)
 		return;
 	for (int i = 0; !holds && i < zkl_nholds; i++)
@@ -95,6 +97,8 @@ put_message(char type, const char *data, size_t length)
 	must_report |= type == 'S';
 	if (type == 'Z')
 		end_message(data[0] == 'I');
+	else if (type == 'C' ? strcmp(data, "SET") != 0 : type != 'S' && type != 'N' && type != 'A')
+		has_other_reply = true;
 	return next_methods->putmessage(type, data, length);
 }
 
@@ -130,13 +134,15 @@ zkl_pooler_watch(void)
 }
 
 void
-zkl_pooler_note_set(VariableSetStmt *set)
+zkl_pooler_note_set(const PlannedStmt *stmt)
 {
+	VariableSetStmt *set = (VariableSetStmt *) stmt->utilityStmt;
 	A_Const    *constant = list_length(set->args) == 1 ? linitial(set->args) : NULL;
 	char	   *value;
 
-	if (set->kind != VAR_SET_VALUE || set->is_local || constant == NULL || !IsA(constant, A_Const) ||
-		!IsA(&constant->val, String))
+	/* Only a statement that ends with a semicolon has a length. */
+	if (stmt->stmt_len <= 0 || set->kind != VAR_SET_VALUE || set->is_local || constant == NULL ||
+		!IsA(constant, A_Const) || !IsA(&constant->val, String))
 		return;
 	value = strVal(&constant->val);
 	if (strcmp(set->name, "datestyle") == 0)
@@ -147,9 +153,11 @@ zkl_pooler_note_set(VariableSetStmt *set)
 		has_set_style = must_report = true;
 
 		/* A direct client can restore a value with its own tag. */
-		is_replay |= has_sent_tag ? strstr(value, tag) == NULL :
-			strcmp(value, GetConfigOption("DateStyle", false, false)) == 0 ||
-			strcmp(value, GetConfigOptionResetString("DateStyle")) == 0;
+		if (has_sent_tag)
+			is_replay |= strstr(value, tag) == NULL;
+		else if (GetConfigOptionResetString("application_name")[0] == '\0')
+			is_replay |= strcmp(value, GetConfigOption("DateStyle", false, false)) == 0 ||
+				strcmp(value, GetConfigOptionResetString("DateStyle")) == 0;
 	}
 	else if (strcmp(set->name, "application_name") == 0 && has_set_style && next_methods != NULL)
 	{

@@ -10,12 +10,12 @@
 #ifndef ZKL_POOLER_H
 #define ZKL_POOLER_H
 
-#include "nodes/parsenodes.h"
+#include "nodes/plannodes.h"
 
 /* A backend-level lock is about to be acquired. */
 extern void zkl_pooler_watch(void);
 
-/* The client has sent this statement, which is about to run. */
-extern void zkl_pooler_note_set(VariableSetStmt *set);
+/* The client has sent this SET or RESET, which is about to run. */
+extern void zkl_pooler_note_set(const PlannedStmt *stmt);
 
 #endif							/* ZKL_POOLER_H */

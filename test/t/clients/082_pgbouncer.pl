@@ -113,13 +113,25 @@ foreach my $case (
 	$_->quit foreach $one, $two;
 }
 
+# psql sends statements that end with \; as one message, and one that ends with \g without a semicolon.
+my $nameless = $client->('jobs_batch', q{application_name=''});
+$token = $nameless->query(q{SELECT zk_lock_acquire('own')});
+foreach my $statements (q{BEGIN \; SET DateStyle = 'ISO, MDY' \; SET application_name = '' \; COMMIT},
+	qq{SET DateStyle = German; SET DateStyle = 'ISO, MDY' \\g\nSELECT})
+{
+	$nameless->query($statements);
+	is($nameless->query(q{SELECT zk_lock_acquire('own')}), $token, 'a holder without a name can set the style that it began with');
+}
+$nameless->quit;
+
 # A client that has its backend to itself can change its settings.
 my %alone = (directly => ZkTest::Session->new($node), 'in session mode' => $client->('jobs_batch'));
 foreach my $way (sort keys %alone)
 {
 	$token = $alone{$way}->query(q{SELECT zk_lock_acquire('own')});
 	$alone{$way}->query($_)
-	  foreach q{SET application_name = 'step'}, q{SET DateStyle = 'ISO'}, q{SET DateStyle = 'German, DMY'}, 'RESET ALL',
+	  foreach q{SET application_name = 'step'}, q{SET DateStyle = 'ISO'}, q{SET DateStyle = 'German, DMY'},
+	  $way eq 'directly' ? q{SET DateStyle = 'ISO, MDY'} : (), 'RESET ALL',
 	  q{BEGIN; SET DateStyle = 'ISO, MDY'; SET application_name = 'next'; COMMIT};
 	is($alone{$way}->query(q{SELECT zk_lock_acquire('own'), current_setting('DateStyle'), current_setting('application_name')}),
 		"$token|ISO, MDY|next", "$way: a holder that has changed its settings acquires its lock again");
