@@ -12,6 +12,9 @@ use ZkManual qw(named_blocks);
 use ZkTarget qw(start_plain_server create_database install_target run_as);
 use ZkTest;
 
+# The test framework sets it, and a restore needs the programs' own names.
+delete local $ENV{PGAPPNAME};
+
 my %block = named_blocks('doc/fencing.md', 'doc/fencing-rules.md');
 $block{tr/_/-/r} = slurp_file("doc/examples/$_.sql") foreach qw(keys_in_chunks truncate_guards);
 my $zk = coordinator(tick => 2000)->start;

@@ -10,6 +10,9 @@ use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
+# The test framework sets it, and a restore needs the programs' own names.
+delete local $ENV{PGAPPNAME};
+
 my $node = PostgreSQL::Test::Cluster->new('restore');
 $node->init(allows_streaming => 'logical');
 $node->start;
