@@ -45,6 +45,7 @@ static bool has_timer = false;
 static TimeoutId timer;
 
 static volatile sig_atomic_t has_deadline = false;
+static volatile sig_atomic_t is_optional = false;
 static volatile ZklTime deadline;
 static volatile sig_atomic_t step_has_expired = false;
 static volatile sig_atomic_t blocking = ZKL_SOCKET_NONE;
@@ -124,12 +125,15 @@ static void
 on_timer(void)
 {
 	int			saved_errno = errno;
+	bool		is_late = has_deadline && zkl_now() >= deadline;
+	bool		must_end;
 
-	if (has_deadline && zkl_now() >= deadline)
+	if (is_late && !is_optional)
 		step_has_expired = QueryCancelPending = InterruptPending = true;
-	if (blocking == SOCKET_NEW && (QueryCancelPending || ProcDiePending))
+	must_end = ProcDiePending || (is_optional ? is_late : QueryCancelPending);
+	if (blocking == SOCKET_NEW && must_end)
 		abandon(new_socket());
-	else if (blocking != ZKL_SOCKET_NONE && (QueryCancelPending || ProcDiePending))
+	else if (blocking != ZKL_SOCKET_NONE && must_end)
 		(void) shutdown(blocking, SHUT_RDWR);
 	else if (blocking == SOCKET_NEW && connecting.timeout > 0)
 		limit_host();
@@ -142,7 +146,7 @@ zkl_step_timer_start(void)
 	if (!has_timer)
 		timer = RegisterTimeout(USER_TIMEOUT, on_timer);
 	has_timer = true;
-	has_deadline = step_has_expired = false;
+	has_deadline = step_has_expired = is_optional = false;
 	blocking = ZKL_SOCKET_NONE;
 	enable_timeout_every(timer, TimestampTzPlusMilliseconds(GetCurrentTimestamp(), PERIOD_MS), PERIOD_MS);
 }
@@ -183,6 +187,24 @@ zkl_step_begin_unlimited(void)
 {
 	end_step();
 	ZKL_STOP_TRANSACTION_TIMEOUT();
+}
+
+void
+zkl_step_begin_optional(int seconds)
+{
+	is_optional = true;
+	deadline = zkl_now() + ZKL_MS(seconds * 1000);
+	has_deadline = true;
+}
+
+void
+zkl_step_check(void)
+{
+	CHECK_FOR_INTERRUPTS();
+	if (is_optional && zkl_now() >= deadline)
+		ereport(ERROR,
+				(errcode(ERRCODE_CONNECTION_FAILURE),
+				 errmsg("the other server has not answered in time")));
 }
 
 void

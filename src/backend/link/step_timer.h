@@ -27,6 +27,15 @@ extern void zkl_step_begin(void);
 /* Begins a step without any limit, not even transaction_timeout. The local transaction must lock no row. */
 extern void zkl_step_begin_unlimited(void);
 
+/*
+ * Begins a short step whose error the caller ignores, while interrupts are held. It ignores a cancel, and ends after
+ * that many seconds.
+ */
+extern void zkl_step_begin_optional(int seconds);
+
+/* Processes interrupts, and raises an error if such a step has used up its time. */
+extern void zkl_step_check(void);
+
 /* Sleeps for that many microseconds, as such a step. */
 extern void zkl_step_sleep(int64 microseconds);
 
