@@ -1,0 +1,83 @@
+/*-------------------------------------------------------------------------
+ *
+ * badge.c
+ *	  The comment with which a remote job begins the statements that do its work.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "common/cryptohash.h"
+#include "common/sha2.h"
+#include "utils/builtins.h"
+
+#include "backend/badge.h"
+
+#define OPEN			"/* "
+#define CLOSE			" */"
+#define OPEN_PATTERN	"/[*] "
+#define CLOSE_PATTERN	" [*]/"
+
+#define BEFORE_KEY		"zklock job "
+#define BEFORE_TOKEN	" token "
+#define ANNOUNCEMENT	"next"
+
+void
+zkl_badge_key(const char *name, char key[ZKL_BADGE_KEY_SIZE])
+{
+	pg_cryptohash_ctx *hash = pg_cryptohash_create(PG_SHA256);
+	uint8		digest[PG_SHA256_DIGEST_LENGTH];
+
+	if (pg_cryptohash_init(hash) < 0 || pg_cryptohash_update(hash, (const uint8 *) name, strlen(name)) < 0 ||
+		pg_cryptohash_final(hash, digest, sizeof(digest)) < 0)
+		elog(ERROR, "could not compute the key of a job: %s", pg_cryptohash_error(hash));
+	pg_cryptohash_free(hash);
+	key[hex_encode((const char *) digest, ZKL_BADGE_KEY_SIZE / 2, key)] = '\0';
+}
+
+char *
+zkl_badge_text(const char *key, int64 token, bool announces)
+{
+	return psprintf(OPEN BEFORE_KEY "%s" BEFORE_TOKEN INT64_FORMAT CLOSE "%s", key, token,
+					announces ? " " OPEN ANNOUNCEMENT CLOSE : "");
+}
+
+char *
+zkl_badge_pattern(const char *key, bool announces)
+{
+	return psprintf("^" OPEN_PATTERN BEFORE_KEY "%s" BEFORE_TOKEN "([0-9]{1,19})" CLOSE_PATTERN "%s", key,
+					announces ? " " OPEN_PATTERN ANNOUNCEMENT CLOSE_PATTERN : "");
+}
+
+/* Returns what follows "start" in the text, or NULL if the text is NULL or has another beginning. */
+static const char *
+after(const char *text, const char *start)
+{
+	return text != NULL && strncmp(text, start, strlen(start)) == 0 ? text + strlen(start) : NULL;
+}
+
+bool
+zkl_badge_may_be_in(const char *statement)
+{
+	return after(statement, OPEN BEFORE_KEY) != NULL;
+}
+
+int64
+zkl_badge_read(const char *statement, const char *name)
+{
+	char		key[ZKL_BADGE_KEY_SIZE];
+	const char *number;
+	size_t		digits;
+	int64		token;
+
+	zkl_badge_key(name, key);
+	number = after(after(after(statement, OPEN BEFORE_KEY), key), BEFORE_TOKEN);
+	digits = number != NULL ? strspn(number, "0123456789") : 0;
+	if (digits == 0 || digits > 19 || after(number + digits, CLOSE) == NULL)
+		return 0;
+	errno = 0;
+	token = strtoi64(number, NULL, 10);
+	return errno == 0 ? token : 0;
+}

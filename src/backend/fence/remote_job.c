@@ -1,0 +1,104 @@
+/*-------------------------------------------------------------------------
+ *
+ * remote_job.c
+ *	  What a target knows of the jobs that run their commands in it.
+ *
+ * Three rows of zk_fence describe a job's attempts; doc/internals/formats.md has their format. Their values are set,
+ * and not compared. The job's own token protects them, so they need no reset when its mark has one.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "catalog/pg_proc.h"
+#include "catalog/pg_type.h"
+#include "miscadmin.h"
+#include "tcop/tcopprot.h"
+#include "utils/builtins.h"
+#include "utils/lsyscache.h"
+#include "utils/syscache.h"
+
+#include "backend/args.h"
+#include "backend/badge.h"
+#include "backend/fence/fence.h"
+#include "backend/fence/mark.h"
+#include "backend/fence/remote_job.h"
+#include "backend/functions.h"
+#include "backend/row.h"
+
+ZKL_SQL_FUNCTION(zkl_fence_job);
+
+static bool
+may_present(Oid role, Oid sibling)
+{
+	Oid			types[] = {TEXTOID, INT8OID};
+	Oid			check = GetSysCacheOid3(PROCNAMEARGSNSP, Anum_pg_proc_oid, CStringGetDatum("zk_fence_check"),
+										PointerGetDatum(buildoidvector(types, lengthof(types))),
+										ObjectIdGetDatum(get_func_namespace(sibling)));
+
+	return OidIsValid(check) &&
+		DatumGetBool(DirectFunctionCall3(has_function_privilege_id_id, ObjectIdGetDatum(role), ObjectIdGetDatum(check),
+										 CStringGetTextDatum("EXECUTE")));
+}
+
+/* The current user can be the owner of a SECURITY DEFINER function, who has not chosen the client's text. */
+int64
+zkl_token_of_badge(Oid function, const char *resource)
+{
+	int64		token;
+
+	if (!zkl_badge_may_be_in(debug_query_string))
+		return 0;
+	token = zkl_badge_read(debug_query_string, zkl_name_as_utf8(resource));
+	if (token == 0 || may_present(GetSessionUserId(), function) || may_present(GetOuterUserId(), function))
+		return token;
+	return 0;
+}
+
+static char *
+row_name(const char *key, const char *part)
+{
+	return psprintf("zklock-job/%s/%s", key, part);
+}
+
+/* zk_fence_job(resource text, token bigint, step text, OUT process bigint, OUT login bigint, OUT finished bigint) */
+Datum
+zkl_fence_job(PG_FUNCTION_ARGS)
+{
+	static const char *const parts[] = {"process", "login", "finished"};
+	Oid			function = fcinfo->flinfo->fn_oid;
+	char	   *resource = zkl_resource_argument(fcinfo);
+	int64		token = zkl_token_argument(fcinfo, 1, resource);
+	const char *step = PG_ARGISNULL(2) ? "" : text_to_cstring(PG_GETARG_TEXT_PP(2));
+	char		key[ZKL_BADGE_KEY_SIZE];
+	ZklRow		row = {.n = 0};
+
+	if (strcmp(step, "enter") != 0 && strcmp(step, "begin") != 0 && strcmp(step, "finish") != 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("step must be \"enter\", \"begin\" or \"finish\"")));
+	zkl_fence_present(function, resource, token);
+	zkl_badge_key(zkl_name_as_utf8(resource), key);
+	for (int i = 0; i < lengthof(parts); i++)
+	{
+		int64		value = zkl_mark_read_token(function, row_name(key, parts[i]));
+
+		if (value != 0)
+			zkl_row_put(&row, Int64GetDatum(value));
+		else
+			zkl_row_put_null(&row);
+	}
+	if (strcmp(step, "begin") == 0)
+	{
+		zkl_mark_reset(function, row_name(key, "process"), MyProcPid);
+		zkl_mark_reset(function, row_name(key, "login"), GetAuthenticatedUserId());
+	}
+	else if (strcmp(step, "finish") == 0)
+	{
+		zkl_mark_reset(function, row_name(key, "process"), 0);
+		zkl_mark_reset(function, row_name(key, "finished"), token);
+	}
+	return zkl_row_only(fcinfo, &row);
+}
