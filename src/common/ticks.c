@@ -45,6 +45,12 @@ zkl_ticks_claim(ZklTicks *ticks, int64_t tick, bool retry, int64_t token, const 
 	snprintf(ticks->claim, sizeof(ticks->claim), "%s", claim);
 }
 
+bool
+zkl_ticks_is_claimed_with(const ZklTicks *ticks, int64_t tick, int64_t token)
+{
+	return ticks->has_unfinished && ticks->unfinished == tick && ticks->token == token;
+}
+
 void
 zkl_ticks_finish(ZklTicks *ticks)
 {

@@ -58,6 +58,9 @@ extern ZklTickState zkl_ticks_look(const ZklTicks *ticks, int64_t tick, bool ret
 /* Claim a tick that is FREE. The caller fills "by" in. */
 extern void zkl_ticks_claim(ZklTicks *ticks, int64_t tick, bool retry, int64_t token, const char *claim);
 
+/* Is this tick unfinished, and was its latest claim made with this token? */
+extern bool zkl_ticks_is_claimed_with(const ZklTicks *ticks, int64_t tick, int64_t token);
+
 /* The unfinished tick is done. */
 extern void zkl_ticks_finish(ZklTicks *ticks);
 

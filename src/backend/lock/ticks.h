@@ -34,6 +34,12 @@ extern void zkl_tick_progress_for_operator(const char *name, TimestampTz *last, 
 extern ZklTickClaim *zkl_tick_claim_as_holder(const char *name, int64 token, TimestampTz tick, bool retry,
 											  bool scheduled);
 
+/*
+ * Returns the claim of this unfinished tick if it was made with "token", and otherwise NULL. A later holder of the lock
+ * can then complete it.
+ */
+extern ZklTickClaim *zkl_tick_adopt_claim(const char *name, int64 token, TimestampTz tick);
+
 /* Does the work of zk_tick_reset. Before it creates a record, it asks whether the job is scheduled. */
 extern void zkl_tick_reset_call(FunctionCallInfo fcinfo, bool (*is_scheduled) (const char *name));
 

@@ -41,6 +41,8 @@ my %faults = (
 	'a late retry replaces the cause' => [ 5, 'status.c', 'if (!keeps_cause &&', 'if (' ],
 	'a late attempt shows the error of another tick' =>
 	  [ 5, 'call.c', 'record->failures > 0 && record->tick == turn.tick;', 'record->failures > 0;' ],
+	'a command that has reached its end runs again' => [ 1, 'ticks.c', 'return ticks->has_unfinished &&', 'return false &&' ],
+	'the end of another command counts' => [ 2, 'ticks.c', ' && ticks->token == token;', ';' ],
 	'a key is not stored' => [ 7, 'record.c', 'record->unreported && record->attempt_timeout != record->timeout', 'false' ]);
 
 sub object
@@ -65,7 +67,7 @@ sub explore
 foreach my $name (sort keys %faults)
 {
 	my ($rule, $file, $right, $wrong) = @{ $faults{$name} };
-	my $source = slurp_file("src/backend/job/rules/$file");
+	my $source = slurp_file((grep { -e } "src/backend/job/rules/$file", "src/common/$file")[0]);
 	my $pattern = join '\s+', map { quotemeta } split / /, $right, -1;
 	$source =~ s/$pattern/$wrong/ or die "$file no longer has the text for the fault: $name";
 	unlink "$dir/faulty.c";
