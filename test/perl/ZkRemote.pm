@@ -14,11 +14,12 @@ use warnings;
 use Exporter 'import';
 
 use PostgreSQL::Test::Utils qw(append_to_file slurp_file);
+use ZkPooler qw(start_pgbouncer);
 use ZkSchedules qw(job_server);
 use ZkTarget qw(start_plain_server create_database install_target);
 use ZkTest;
 
-our @EXPORT_OK = qw(start_remote_rig target_kinds add_server new_job run_remote outcome notes);
+our @EXPORT_OK = qw(start_remote_rig target_kinds add_server add_pooler new_job run_remote outcome notes backend_with abandon take_over);
 
 my ($target, @servers);
 my $jobs = 0;
@@ -38,6 +39,30 @@ END
 	return;
 }
 
+# add_pooler($name, $database, $settings): a foreign server that leads through a PgBouncer in transaction mode.
+sub add_pooler
+{
+	my ($name, $database, $settings) = @_;
+	my $port = PostgreSQL::Test::Cluster::get_free_port();
+	my $directory = PostgreSQL::Test::Utils::tempdir_short();
+	append_to_file("$directory/users", qq{"clerk" "secret"\n});
+	append_to_file("$directory/pgbouncer.ini", <<"END");
+[databases]
+$database = host=127.0.0.1 port=@{[ $target->port ]} connect_query='SET work_mem = 1234'
+[pgbouncer]
+listen_addr = 127.0.0.1
+listen_port = $port
+unix_socket_dir = $directory
+auth_type = md5
+auth_file = $directory/users
+pool_mode = transaction
+$settings
+END
+	start_pgbouncer($directory, $port);
+	add_server($name, $database, $port);
+	return;
+}
+
 # start_remote_rig($conf, $target_conf): returns the target and the two servers.
 sub start_remote_rig
 {
@@ -51,7 +76,7 @@ sub start_remote_rig
 	my $hba = $target->data_dir . '/pg_hba.conf';
 	my $rules = slurp_file($hba);
 	unlink $hba;
-	append_to_file($hba, "host all clerk 127.0.0.1/32 md5\n$rules");
+	append_to_file($hba, "host all clerk,deputy 127.0.0.1/32 md5\n$rules");
 	sql($target, q{CREATE ROLE clerk LOGIN PASSWORD 'secret'; CREATE ROLE nobody ROLE clerk; SELECT pg_reload_conf()});
 	foreach my $kind (target_kinds())
 	{
@@ -65,12 +90,13 @@ sub start_remote_rig
 	return ($target, @servers);
 }
 
-# new_job(@named_arguments): stores a job in mode "target" that has one open tick, and returns its name.
+# new_job(@named_arguments): stores a job that has one open tick, and returns its name. Its mode is "target" by default.
 sub new_job
 {
 	my (@more) = @_;
 	my $job = 'job' . ++$jobs;
-	sql($servers[0], 'SELECT zk_job_schedule(' . join(', ', "'$job'", "'1 day'", "mode => 'target'", 'first_at => now()', @more) . ')');
+	push @more, "mode => 'target'" unless grep { /^mode/ } @more;
+	sql($servers[0], 'SELECT zk_job_schedule(' . join(', ', "'$job'", "'1 day'", 'first_at => now()', @more) . ')');
 	return $job;
 }
 
@@ -88,6 +114,34 @@ sub notes
 {
 	my ($database) = @_;
 	return sql($target, q{WITH gone AS (DELETE FROM entry RETURNING note) SELECT string_agg(note, ', ' ORDER BY note) FROM gone}, $database);
+}
+
+# Waits for a backend of "clerk" in the target whose row in pg_stat_activity meets the condition, and returns its ID.
+sub backend_with
+{
+	my ($condition) = @_;
+	my $pid;
+	poll_until(sub { $pid = sql($target, "SELECT pid FROM pg_stat_activity WHERE usename = 'clerk' AND $condition") })
+	  // die "no backend with $condition";
+	return $pid;
+}
+
+# Freezes the session that runs a job, and takes its lock away. Returns code that thaws it, and returns its outcome.
+sub abandon
+{
+	my ($session, $job) = @_;
+	kill 'STOP', $session->backend;
+	sql($servers[1], "SELECT zk_lock_break('$job')");
+	return sub { kill 'CONT', $session->backend; return outcome($session->wait) };
+}
+
+# Repeats a call until it is not busy, and returns what it has printed.
+sub take_over
+{
+	my ($session, $call) = @_;
+	my $printed;
+	poll_until(sub { outcome($printed = $session->query($call)) ne 'busy' });
+	return $printed;
 }
 
 1;

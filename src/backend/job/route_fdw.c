@@ -57,7 +57,7 @@ end_reading(ZklRoute *route)
 }
 
 static bool
-take_tick(ZklRoute *route, int64 token, TimestampTz tick)
+take_tick(ZklRoute *route, const ZklCommand *command, int64 token, TimestampTz tick)
 {
 	return zkl_target_present(target_of(route), route->job, token, &tick, true);
 }

@@ -1,5 +1,6 @@
 # zk_job_run_remote runs a command in its target, once for each tick, whatever the command does to its session.
-# Each mistake in the set-up gets its remedy. 341_remote_job_faults has the attempts that are interrupted.
+# Each mistake in the set-up gets its remedy. 341_remote_job_faults has the attempts that are interrupted,
+# and 342_remote_commands the other modes.
 #
 # Either coordinator will do.
 
@@ -78,7 +79,7 @@ END
 		is(outcome($attempt->(q{SELECT 1, 2; INSERT INTO entry VALUES (E'it''s $1 \\\\ $$ é') RETURNING * -- end})), 'done', 'results are discarded');
 		is(notes($kind), q{it's $1 \\ $$ é}, 'quotes stay text');
 		$attempt->(q{INSERT INTO entry SELECT current_setting(name) FROM unnest('{transaction_isolation, search_path, application_name}'::text[]) name});
-		is(notes($kind), '"$user", public, read committed, zklock job', 'it has READ COMMITTED and the search path of its role');
+		is(notes($kind), '"$user", public, serializable, zklock job', 'it has the isolation level and the search path of its role');
 		is(outcome($attempt->(q{SET statement_timeout = '50ms'; SELECT pg_sleep(600)})), '57014', 'it can set statement_timeout');
 
 		my $job = new_job();
@@ -89,7 +90,7 @@ END
 		is(job($pg2, $job, 'state, last_error'), 'failing|pg1: AB123: no rate', 'zk_jobs has it');
 		is(outcome($second_app->query(run_remote($job, $write, $kind))) . ', ' . notes($kind), 'done, work', 'another server repeats the tick');
 
-		like($attempt->($_), qr/ERROR:  2D000: .*\nDETAIL: .*\nHINT: .*Guarding an existing job/, "$_ is refused") foreach 'CALL commits()', "$write; COMMIT";
+		like($attempt->($_), qr/ERROR:  2D000: .*\nDETAIL: .*\nHINT: .*needs the mode "retry"/, "$_ is refused") foreach 'CALL commits()', "$write; COMMIT";
 		like($attempt->("$write; FROBNICATE"), qr/ERROR:  42601: .*dblink/s, 'the target judges syntax that this server does not know');
 		is(outcome($attempt->("$write; COMMIT; FROBNICATE")), '42601', 'such a command cannot commit either');
 		is(outcome($attempt->(q{DO 'BEGIN EXECUTE ''COMMIT''; END'})), '0A000', 'nor can a dynamic one');
@@ -126,11 +127,13 @@ END
 
 	subtest "$kind: the command sees what others commit" => sub {
 		my $load = ZkTest::Session->new($target, database => $kind);
+		sql($target, "ALTER ROLE clerk SET default_transaction_isolation = 'read committed'");
 		$load->query('BEGIN; SELECT pg_advisory_xact_lock(1)');
 		$app->send(run_remote(new_job(), q{SELECT pg_advisory_xact_lock(1); UPDATE entry SET note = 'seen'}, $kind));
 		answer_becomes($target, q{SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'advisory'}, 1, 'the command waits');
 		is(sql($pg1, 'SELECT backend_xmin, backend_xid FROM pg_stat_activity WHERE pid = ' . $app->backend), '|', 'the caller holds no snapshot');
 		$load->query(q{TRUNCATE entry; INSERT INTO entry VALUES ('loaded'); COMMIT});
+		sql($target, 'ALTER ROLE clerk RESET default_transaction_isolation');
 		is(outcome($app->wait) . ', ' . notes($kind), 'done, seen', 'it sees a reloaded table');
 	};
 }
@@ -147,9 +150,9 @@ subtest 'mistakes in the set-up' => sub {
 	like($app->query(q{CALL zk_job_run_remote('x', 'SELECT', NULL)}), qr/22004: .*server/, 'no server');
 
 	sql($pg1, q{SELECT zk_job_schedule('local', '1 day')});
-	like($app->query(run_remote('local', $write, $kind)), qr/55000: this call does not match the mode "retry".*HINT:  Change the mode to "target"/s, 'another mode');
+	is(outcome($app->query(run_remote('local', "$write; COMMIT", $kind))), 'not due', 'in the default mode, the command can commit');
 	sql($pg1, q{SELECT zk_job_schedule('local', '1 day', mode => 'target', first_at => now() + '1 h')});
-	is(outcome($app->query(run_remote('local', $write, $kind))), 'not due', 'its remedy');
+	is(outcome($app->query(run_remote('local', $write, $kind))), 'not due', 'the call follows the mode');
 	like($app->query(run_due('local', $write)), qr/HINT: .*zk_job_run_remote/, 'the other procedure names this one');
 
 	add_server('"Other one"', $kind);

@@ -6,10 +6,9 @@
 use strict;
 use warnings;
 
-use PostgreSQL::Test::Utils qw(append_to_file);
 use Test::More;
-use ZkPooler qw(has_pgbouncer start_pgbouncer);
-use ZkRemote qw(start_remote_rig target_kinds add_server new_job run_remote outcome notes);
+use ZkPooler qw(has_pgbouncer);
+use ZkRemote qw(start_remote_rig target_kinds add_pooler new_job run_remote outcome notes backend_with);
 use ZkSchedules qw(job);
 use ZkTest;
 
@@ -26,14 +25,6 @@ CREATE TABLE checked ();
 CREATE FUNCTION wait_later() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN EXECUTE ''$wait''; RETURN NULL; END';
 CREATE CONSTRAINT TRIGGER later AFTER INSERT ON checked INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION wait_later();
 END
-
-sub backend_with
-{
-	my ($condition) = @_;
-	my $pid;
-	poll_until(sub { $pid = sql($target, "SELECT pid FROM pg_stat_activity WHERE usename = 'clerk' AND $condition") }) // die "no backend with $condition";
-	return $pid;
-}
 
 # Starts a new job on pg1, and returns its name and the target's backend when the command waits at the gate.
 sub start_at_gate
@@ -58,23 +49,7 @@ sub check_takeover
 my @servers = ($kind);
 if (has_pgbouncer())
 {
-	my $port = PostgreSQL::Test::Cluster::get_free_port();
-	my $directory = PostgreSQL::Test::Utils::tempdir_short();
-	append_to_file("$directory/users", qq{"clerk" "secret"\n});
-	append_to_file("$directory/pgbouncer.ini", <<"END");
-[databases]
-$kind = host=127.0.0.1 port=@{[ $target->port ]}
-[pgbouncer]
-listen_addr = 127.0.0.1
-listen_port = $port
-unix_socket_dir = $directory
-auth_type = md5
-auth_file = $directory/users
-pool_mode = transaction
-default_pool_size = 1
-END
-	start_pgbouncer($directory, $port);
-	add_server('pooled', $kind, $port);
+	add_pooler('pooled', $kind, 'default_pool_size = 1');
 	push @servers, 'pooled';
 }
 

@@ -1,0 +1,176 @@
+/*-------------------------------------------------------------------------
+ *
+ * remote_formers.c
+ *	  End the statements of a job's former attempts in the target, and wait for that.
+ *
+ * Safety rests on the wait for the recorded process. The signals only shorten it.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "backend/job/remote.h"
+#include "backend/latch.h"
+#include "backend/link/template.h"
+#include "common/clock.h"
+
+/*
+ * A former attempt is canceled each second, and terminated if it survives that. Terminating comes last, because a
+ * Pgpool-II that has not seen the request takes it for a shutdown. But a pooler in transaction mode would give a
+ * canceled process to its next client, with the command's settings and advisory locks. Behind one, it comes first.
+ */
+#define ROUND_MS			100
+#define SIGNAL_PERIOD		ZKL_MS(1000)
+#define TERMINATE_AFTER		ZKL_MS(3000)
+#define PATIENCE			ZKL_MS(10000)
+
+/* The conditions are on a row of pg_stat_activity. */
+#define BADGE_TOKEN		"substring(query COLLATE \"C\" FROM '{badge}')::numeric"
+#define IS_RUNNING		"(state = 'active' OR query COLLATE \"C\" ~ '{announcement}')"
+#define IS_FORMER		"(" BADGE_TOKEN " < {token} AND " IS_RUNNING ")"
+
+/* The state is null if the role may not see it. */
+#define MAY_RUN_COMMAND	"(coalesce(state, 'disabled') = 'disabled' OR (" BADGE_TOKEN " IS NOT NULL AND " IS_RUNNING "))"
+
+#define MAY_SIGNAL \
+	"((pg_has_role(usesysid, 'USAGE') OR pg_has_role('pg_signal_backend', 'USAGE')) " \
+	"  AND (SELECT bool_or(rolsuper AND rolname = current_user) OR NOT bool_or(rolsuper AND oid = usesysid) " \
+	"    FROM pg_roles WHERE rolname = current_user OR oid = usesysid))"
+
+#define OTHER_CLIENTS \
+	"pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid() " \
+	"  AND coalesce(backend_type, 'client backend') = 'client backend'"
+
+enum
+{
+	PROCESS_ID,
+	PROCESS_ROLE,
+	PROCESS_MAY_BE_ENDED,
+	PROCESS_COLUMNS
+};
+
+static char *
+fill_condition(const ZklRemote *remote, const char *condition)
+{
+	return zkl_fill(condition,
+					"badge", zkl_badge_pattern(remote->key, false),
+					"announcement", zkl_badge_pattern(remote->key, true),
+					"token", psprintf(INT64_FORMAT, remote->attempt.token),
+					NULL);
+}
+
+/* Only the role that has logged in can see and signal its own processes. */
+static void
+begin_as_login(ZklLink *link)
+{
+	zkl_remote_begin(link);
+	(void) zkl_link_add(link, 0, "SET LOCAL ROLE NONE");
+}
+
+/*
+ * Pgpool-II takes a terminated process for a shutdown, unless it has seen a message of one statement with that number.
+ * The condition is checked again, because a pooler can have given the process to another client.
+ */
+static void
+add_signal(ZklLink *link, const char *function, const char *process, const char *condition)
+{
+	(void) zkl_link_add(link, 1, psprintf("SELECT %s(%s) FROM pg_stat_activity WHERE pid = %s AND %s",
+										  function, process, process, condition));
+}
+
+static void
+signal_former(ZklRemote *remote, const char *process, bool must_end)
+{
+	bool		terminates = remote->target.may_terminate && (must_end || !remote->target.may_cancel);
+
+	begin_as_login(&remote->link);
+	zkl_remote_run(remote, ZKL_REMOTE_ACCESS);
+	add_signal(&remote->link, terminates ? "pg_terminate_backend" : "pg_cancel_backend", process,
+			   fill_condition(remote, IS_FORMER));
+	zkl_remote_run(remote, ZKL_REMOTE_ACCESS);
+	zkl_remote_run_and_end(remote, ZKL_REMOTE_ACCESS, "ROLLBACK");
+}
+
+static bool
+may_signal(const ZklRemote *remote)
+{
+	return remote->target.may_cancel || remote->target.may_terminate;
+}
+
+/* Ends the processes that meet the condition, if they run a former attempt. Returns those that are left in the end. */
+static ZklRows *
+await_end(ZklRemote *remote, const char *condition)
+{
+	static uint32 wait_event = 0;
+	char	   *query = psprintf("SELECT pid, concat(usename), %s FROM " OTHER_CLIENTS " AND %s",
+								 may_signal(remote) ? fill_condition(remote, IS_FORMER " AND " MAY_SIGNAL) : "false",
+								 condition);
+	ZklTime		began = zkl_now();
+	ZklTime		signal_at = began;
+	bool		is_pooled = false;
+
+	for (;;)
+	{
+		ZklTime		now = zkl_now();
+		ZklRows    *left;
+
+		begin_as_login(&remote->link);
+		left = zkl_link_add(&remote->link, PROCESS_COLUMNS, query);
+		zkl_remote_run_and_end(remote, ZKL_REMOTE_ACCESS, "COMMIT");
+		if (left->nrows == 0 || now - began >= PATIENCE)
+			return left;
+		if (now >= signal_at)
+		{
+			if (signal_at == began)
+				is_pooled = zkl_remote_seems_pooled(remote);
+			signal_at = now + SIGNAL_PERIOD;
+			for (int i = 0; i < left->nrows; i++)
+				if (zkl_is_true(left->values[i][PROCESS_MAY_BE_ENDED]))
+					signal_former(remote, left->values[i][PROCESS_ID], is_pooled || now - began >= TERMINATE_AFTER);
+		}
+		zkl_sleep(ROUND_MS, &wait_event, "ZklockTarget");
+	}
+}
+
+/* Any role can copy a badge. So a statement that this role cannot end is no reason to wait, and none is one to fail. */
+void
+zkl_remote_end_formers(ZklRemote *remote)
+{
+	if (remote->target.may_watch && may_signal(remote))
+		(void) await_end(remote, fill_condition(remote, IS_FORMER " AND " MAY_SIGNAL));
+}
+
+void
+zkl_remote_await_process(ZklRemote *remote, int64 process, int64 login)
+{
+	ZklRows    *left = await_end(remote, psprintf("pid = " INT64_FORMAT " AND usesysid::int8 = " INT64_FORMAT " AND %s",
+												  process, login, fill_condition(remote, MAY_RUN_COMMAND)));
+
+	if (left->nrows > 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_IN_USE),
+				 errmsg("a former attempt of job \"%s\" may still be running in %s", remote->route.job, remote->label),
+				 errdetail("Process " INT64_FORMAT " of role \"%s\" has begun the command, and has not ended.",
+						   process, left->values[0][PROCESS_ROLE]),
+				 zkl_is_true(left->values[0][PROCESS_MAY_BE_ENDED]) ? 0 :
+				 errhint("End that process there. For an automatic takeover, keep track_activities on, and let all servers log in there as one role, or grant pg_read_all_stats and pg_signal_backend to their roles.")));
+}
+
+void
+zkl_remote_terminate_own(const ZklRemote *remote, ZklLink *link)
+{
+	char	   *is_own = fill_condition(remote, BADGE_TOKEN " = {token} AND usename = session_user");
+	ZklRows    *own;
+
+	begin_as_login(link);
+	own = zkl_link_add(link, 1, psprintf("SELECT pid FROM " OTHER_CLIENTS " AND %s", is_own));
+	(void) zkl_link_add(link, 1, "SELECT pg_stat_clear_snapshot()");
+	zkl_link_run(link);
+	for (int i = 0; i < own->nrows; i++)
+	{
+		add_signal(link, "pg_terminate_backend", own->values[i][0], is_own);
+		zkl_link_run(link);
+	}
+}

@@ -1,0 +1,133 @@
+/*-------------------------------------------------------------------------
+ *
+ * remote_sql.c
+ *	  The SQL with which a remote job surrounds its command.
+ *
+ * None of it uses set_config(), which a database can withhold.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "catalog/pg_type.h"
+#include "utils/json.h"
+#include "utils/timestamp.h"
+
+#include "backend/job/remote.h"
+#include "backend/job/target.h"
+#include "backend/link/template.h"
+#include "common/settings.h"
+#include "shared/shmem.h"
+
+/* Ticks are sent in the format of JSON, which depends on no setting of either server. */
+char *
+zkl_remote_tick_literal(TimestampTz tick)
+{
+	const int	utc = 0;
+
+	return psprintf("'%s'::pg_catalog.timestamptz",
+					JsonEncodeDateTime(NULL, TimestampTzGetDatum(tick), TIMESTAMPTZOID, &utc));
+}
+
+char *
+zkl_remote_step_call(const ZklRemote *remote, const char *step)
+{
+	return psprintf("%s.zk_fence_job(%s::pg_catalog.text, " INT64_FORMAT "::pg_catalog.int8, '%s'::pg_catalog.text)",
+					remote->target.schema, quote_literal_cstr(remote->route.job), remote->attempt.token, step);
+}
+
+char *
+zkl_remote_presentation(const ZklRemote *remote, bool takes_tick)
+{
+	return zkl_fill("INSERT INTO {schema}.zk_fence_remote (resource, token, tick, passed) "
+					"VALUES ({job}, {token}, {tick}, {is_bound}) RETURNING passed",
+					"schema", remote->target.schema,
+					"job", quote_literal_cstr(remote->route.job),
+					"token", psprintf(INT64_FORMAT, remote->attempt.token),
+					"tick", takes_tick ? zkl_remote_tick_literal(remote->attempt.tick) : "NULL",
+					"is_bound", zkl_end_former_writer ? "false" : "NULL",
+					NULL);
+}
+
+char *
+zkl_remote_do(const char *declarations, const char *body)
+{
+	return psprintf("DO %s", quote_literal_cstr(psprintf("DECLARE %s BEGIN %s END", declarations, body)));
+}
+
+/* EXECUTE keeps all rows in memory. A cursor would not, but unlike EXPLAIN it rules out a parallel plan. */
+char *
+zkl_remote_dynamic(const ZklRemote *remote, const ZklStatement *statement)
+{
+	const char *text = statement->text;
+
+	if (statement->kind == ZKL_STATEMENT_QUERY)
+		text = psprintf("EXPLAIN (ANALYZE, TIMING OFF, BUFFERS OFF) %s", text);
+	return psprintf("EXECUTE %s USING %s;\n", quote_literal_cstr(text), zkl_remote_tick_literal(remote->attempt.tick));
+}
+
+/* RESET could undo what a pooler has set. */
+char *
+zkl_remote_restore_role(const ZklRemote *remote, const char *scope)
+{
+	return psprintf("SET %s session_authorization = %s; SET %s role = %s;\n",
+					scope, remote->attempt.session_user, scope, remote->attempt.role);
+}
+
+/* dblink writes each notice to the log of this server, which otherwise sees none of the target's data. */
+char *
+zkl_remote_prepare_session(const char *scope)
+{
+	return zkl_fill("IF " ZKL_IS("client_min_messages", "notice") " THEN "
+					"  SET {scope} client_min_messages = warning; "
+					"END IF; "
+					"IF " ZKL_IS("application_name", "") " THEN "
+					"  SET {scope} application_name = 'zklock job'; "
+					"END IF;\n",
+					"scope", scope,
+					NULL);
+}
+
+ZklRows *
+zkl_remote_add_progress(ZklRemote *remote)
+{
+	return zkl_link_add(&remote->link, 1,
+						zkl_fill("SELECT pg_catalog.to_json(" ZKL_TARGET_PROGRESS ") OPERATOR(pg_catalog.#>>) '{}' "
+								 "FROM {schema}.zk_fence_remote WHERE resource OPERATOR(pg_catalog.=) {job}",
+								 "schema", remote->target.schema,
+								 "job", quote_literal_cstr(remote->route.job),
+								 NULL));
+}
+
+ZklTargetRow
+zkl_remote_read_progress(const ZklRows *progress, TimestampTz *tick)
+{
+	*tick = DT_NOBEGIN;
+	if (progress->nrows == 0)
+		return ZKL_ROW_MISSING;
+	if (zkl_only_value(progress) == NULL)
+		return ZKL_ROW_WITHOUT_TICK;
+	*tick = DatumGetTimestampTz(DirectFunctionCall3(timestamptz_in, CStringGetDatum(zkl_only_value(progress)),
+													ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1)));
+	return ZKL_ROW_HAS_PROGRESS;
+}
+
+/* The next round trip follows at once, and a server that pauses for that long has lost the lock. */
+void
+zkl_remote_add_idle_limit(ZklLink *link)
+{
+	int			timeout = (int) (pg_atomic_read_u64(&zkl_shared->health.timeout) / 1000);
+
+	(void) zkl_link_add(link, 0, psprintf("SET LOCAL idle_in_transaction_session_timeout = %d",
+										  timeout > 0 ? timeout : zkl_session_timeout));
+}
+
+void
+zkl_remote_begin(ZklLink *link)
+{
+	zkl_link_begin(link, "READ COMMITTED");
+	zkl_remote_add_idle_limit(link);
+	(void) zkl_link_add(link, 0, "SET LOCAL search_path = pg_catalog, pg_temp");
+}

@@ -1,0 +1,157 @@
+/*-------------------------------------------------------------------------
+ *
+ * remote_transaction.c
+ *	  Run a job's command in one transaction of its target.
+ *
+ * The transaction has the target's default isolation level. It holds the job's resource from before the work to its
+ * end, so a successor's token waits for it. zklock's own settings end with it.
+ *
+ * COMMIT is a round trip of its own, and the link checks the lock before each round trip. A target that has not
+ * noticed the end of the connection therefore cannot commit. Whatever could take long runs before that check.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "backend/guard/guard.h"
+#include "backend/job/remote.h"
+#include "backend/job/target.h"
+#include "backend/link/template.h"
+#include "common/keepalives.h"
+
+/*
+ * Follows the presentation of the token, which has set the keepalives unless the target has its own. TCP sends
+ * none while a reply is unacknowledged, so tcp_user_timeout covers that case. This caller reads replies at once.
+ */
+static const char *const watch_caller =
+"IF " ZKL_IS("tcp_keepalives_idle", CppAsString2(ZKL_KEEPALIVES_SECONDS))
+"  AND " ZKL_IS("tcp_user_timeout", "0") " THEN "
+"  SET LOCAL tcp_user_timeout = " CppAsString2(ZKL_USER_TIMEOUT_MS) "; "
+"END IF;\n";
+
+/* The command's first statements can have changed the role. The token needs the first one. */
+static const char *const role_variables =
+"is_free pg_catalog.bool; "
+"own_user pg_catalog.text := session_user; "
+"own_role pg_catalog.text := " ZKL_SETTING("role") ";";
+
+static const char *const return_to_role =
+"EXECUTE pg_catalog.format('SET LOCAL session_authorization = %L; SET LOCAL role = %L', own_user, own_role);\n";
+
+/* The attempt has found the tick free, and has committed its token since. Only an operator can have recorded it. */
+static const char *const refuse_taken_tick =
+"IF NOT is_free THEN "
+"  RAISE serialization_failure USING MESSAGE = 'the tick was recorded while the attempt began'; "
+"END IF;\n";
+
+/* A session's own "off" or "local" must not weaken what "done" means in this target. */
+static const char *const commit_durably =
+"IF " ZKL_IS("synchronous_commit", "off") " OR " ZKL_IS("synchronous_commit", "local") " THEN "
+"  SET LOCAL synchronous_commit TO DEFAULT; "
+"END IF; "
+"IF " ZKL_IS("synchronous_commit", "off") " THEN SET LOCAL synchronous_commit = local; END IF;\n";
+
+/*
+ * The token takes the transaction's snapshot. Returns how many of the command's statements must precede that: those
+ * up to the last LOCK or choice of an isolation level, as long as none takes a snapshot itself.
+ */
+static int
+count_early(const List *statements)
+{
+	int			count = 0;
+
+	for (int i = 0; i < list_length(statements); i++)
+	{
+		const ZklStatement *statement = list_nth(statements, i);
+
+		if (statement->kind != ZKL_STATEMENT_EARLY)
+			break;
+		if (IsA(statement->node, LockStmt) || zkl_statement_sets_isolation(statement))
+			count = i + 1;
+	}
+	return count;
+}
+
+/* Presents the token, and records now what the commit will make true. The command could make it read-only later. */
+static void
+add_token(ZklRemote *remote)
+{
+	ZklLink    *link = &remote->link;
+	bool		has_target = !remote->attempt.command->may_commit;
+	StringInfo	body = makeStringInfo();
+
+	zkl_remote_add_idle_limit(link);
+	if (remote->target.checks_client)
+		(void) zkl_link_add(link, 0, "SET LOCAL client_connection_check_interval = '" ZKL_CLIENT_CHECK_INTERVAL "'");
+	appendStringInfoString(body, zkl_remote_restore_role(remote, "LOCAL"));
+	appendStringInfo(body, "%s INTO is_free;\n", zkl_remote_presentation(remote, has_target));
+	if (has_target)
+		appendStringInfoString(body, refuse_taken_tick);
+	else
+		appendStringInfo(body, "PERFORM %s;\n", zkl_remote_step_call(remote, "finish"));
+	appendStringInfo(body, "%s%s%s", watch_caller, zkl_remote_prepare_session("LOCAL"), return_to_role);
+	(void) zkl_link_add(link, 0, zkl_remote_do(role_variables, body->data));
+}
+
+/* Each statement has a DO of its own, so that statement_timeout applies to it alone. */
+static void
+add_statement(ZklRemote *remote, const ZklStatement *statement)
+{
+	char	   *body = zkl_remote_dynamic(remote, statement);
+
+	if (zkl_statement_resets_all(statement))
+		body = psprintf("%s%s", body, zkl_remote_prepare_session("LOCAL"));
+	(void) zkl_link_add(&remote->link, 0, zkl_remote_do("", body));
+}
+
+/* Does what COMMIT would do slowly, and removes what the command could use against the tick or the next one. */
+static void
+add_end_of_command(ZklRemote *remote)
+{
+	ZklLink    *link = &remote->link;
+
+	(void) zkl_link_add(link, 0, "SET CONSTRAINTS ALL IMMEDIATE");
+	(void) zkl_link_add(link, 0, "CLOSE ALL");
+	(void) zkl_link_add(link, 0, "DISCARD TEMP");
+	(void) zkl_link_add(link, 0, psprintf("SET session_authorization = %s", remote->attempt.session_user));
+	(void) zkl_link_add(link, 0, psprintf("SET role = %s", remote->attempt.role));
+	(void) zkl_link_add(link, 0, zkl_remote_do("", commit_durably));
+	zkl_remote_add_idle_limit(link);
+}
+
+void
+zkl_remote_run_transaction(ZklRemote *remote)
+{
+	const ZklRemoteAttempt *attempt = &remote->attempt;
+	ZklLink    *link = &remote->link;
+	int			early = count_early(attempt->statements);
+	ZklRows    *progress = NULL;
+	TimestampTz recorded = attempt->tick;
+
+	(void) zkl_link_add(link, 0, psprintf("%s BEGIN", zkl_badge_text(remote->key, attempt->token, false)));
+	for (int i = 0; i < early; i++)
+		(void) zkl_link_add(link, 0, psprintf("%s\n", ((const ZklStatement *) list_nth(attempt->statements, i))->text));
+	add_token(remote);
+	for (int i = early; i < list_length(attempt->statements); i++)
+		add_statement(remote, list_nth(attempt->statements, i));
+	add_end_of_command(remote);
+	if (!attempt->command->may_commit)
+		progress = zkl_remote_add_progress(remote);
+	zkl_remote_run(remote, ZKL_REMOTE_COMMAND);
+	if (progress != NULL)
+		(void) zkl_remote_read_progress(progress, &recorded);
+	if (recorded != attempt->tick)
+		zkl_target_raise_missing_tick(remote->route.job, attempt->tick);
+
+	/*
+	 * After this check, an error can no longer rule out that the tick is
+	 * done. The next transaction stays open until the connection ends. A
+	 * pooler therefore discards the session, with the command's settings and
+	 * advisory locks.
+	 */
+	zkl_guard_check();
+	remote->route.may_have_committed = true;
+	zkl_remote_run_and_end(remote, ZKL_REMOTE_COMMIT, "COMMIT AND CHAIN");
+}

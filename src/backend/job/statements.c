@@ -1,0 +1,324 @@
+/*-------------------------------------------------------------------------
+ *
+ * statements.c
+ *	  Divide a remote job's command into statements, by what each needs in the target.
+ *
+ * PostgreSQL's own parser and scanner read the text, so strings, quoted names and comments stay text.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "parser/scanner.h"
+#include "tcop/utility.h"
+
+#include "backend/job/statements.h"
+#include "backend/link/grammar.h"
+
+#define TICK_PARAMETER	"$1"
+
+typedef struct Scanner
+{
+	const char *text;
+	core_yyscan_t state;
+	core_yy_extra_type extra;
+	core_YYSTYPE value;
+	int			token;			/* a punctuation mark is its own token */
+	const char *at;				/* where that token begins */
+} Scanner;
+
+static void
+begin_scan(Scanner *scanner, const char *text)
+{
+	scanner->text = text;
+	scanner->state = scanner_init(text, &scanner->extra, &ScanKeywords, ScanKeywordTokens);
+}
+
+/* Returns false at the end of the text. */
+static bool
+next_token(Scanner *scanner)
+{
+	YYLTYPE		offset = 0;
+
+	scanner->token = core_yylex(&scanner->value, &offset, scanner->state);
+	scanner->at = scanner->text + offset;
+	return scanner->token != 0;
+}
+
+static bool
+token_begins_with(const Scanner *scanner, const char *word)
+{
+	return pg_strncasecmp(scanner->at, word, strlen(word)) == 0;
+}
+
+/* The parse tree has this clause in another place in each version. A wrong "true" does no harm. */
+static bool
+may_have_returning(const char *text)
+{
+	Scanner		scanner;
+	bool		found = false;
+
+	begin_scan(&scanner, text);
+	while (!found && next_token(&scanner))
+		found = token_begins_with(&scanner, "returning");
+	scanner_finish(scanner.state);
+	return found;
+}
+
+static bool
+has_option(const List *options, const char *name)
+{
+	for (int i = 0; i < list_length(options); i++)
+		if (strcmp(list_nth_node(DefElem, options, i)->defname, name) == 0)
+			return true;
+	return false;
+}
+
+/* Does PostgreSQL refuse the statement in a routine, whatever its objects are? */
+static bool
+is_never_in_routine(Node *node)
+{
+	switch (nodeTag(node))
+	{
+		case T_VacuumStmt:
+			return castNode(VacuumStmt, node)->is_vacuumcmd;
+		case T_IndexStmt:
+			return castNode(IndexStmt, node)->concurrent;
+		case T_DropStmt:
+			return castNode(DropStmt, node)->concurrent;
+		case T_ReindexStmt:
+			return castNode(ReindexStmt, node)->relation == NULL ||
+				has_option(castNode(ReindexStmt, node)->params, "concurrently");
+		case T_AlterTableStmt:
+			{
+				const AlterTableCmd *first = linitial(castNode(AlterTableStmt, node)->cmds);
+
+				return first->subtype == AT_DetachPartition && castNode(PartitionCmd, first->def)->concurrent;
+			}
+		case T_DiscardStmt:
+			return castNode(DiscardStmt, node)->target == DISCARD_ALL;
+		case T_AlterSystemStmt:
+		case T_CreatedbStmt:
+		case T_DropdbStmt:
+		case T_CreateTableSpaceStmt:
+		case T_DropTableSpaceStmt:
+			return true;
+		default:
+			return false;
+	}
+}
+
+/* Does that depend on its options, or on its objects, as for a partitioned table? Not each version has each tag. */
+static bool
+is_not_always_in_routine(Node *node)
+{
+	static const char *const tags[] = {"REINDEX", "CLUSTER", "REPACK", "ALTER DATABASE", "CREATE SUBSCRIPTION",
+	"ALTER SUBSCRIPTION", "DROP SUBSCRIPTION"};
+
+	for (int i = 0; i < lengthof(tags); i++)
+		if (strcmp(CreateCommandName(node), tags[i]) == 0)
+			return true;
+	return false;
+}
+
+/* Several statements share a transaction, as they do in one message of a client. So few of them go alone. */
+static ZklStatementKind
+kind_of(Node *node, const char *text, bool is_whole_command)
+{
+	if (is_never_in_routine(node) || (is_whole_command && is_not_always_in_routine(node)))
+		return ZKL_STATEMENT_ALONE;
+	switch (nodeTag(node))
+	{
+		case T_SelectStmt:
+		case T_ExecuteStmt:
+			return ZKL_STATEMENT_QUERY;
+		case T_InsertStmt:
+		case T_UpdateStmt:
+		case T_DeleteStmt:
+		case T_MergeStmt:
+			return may_have_returning(text) ? ZKL_STATEMENT_QUERY : ZKL_STATEMENT_PLAIN;
+		case T_LockStmt:
+		case T_VariableSetStmt:
+		case T_ConstraintsSetStmt:
+		case T_ListenStmt:
+		case T_NotifyStmt:
+		case T_UnlistenStmt:
+		case T_CheckPointStmt:
+			return ZKL_STATEMENT_EARLY;
+		case T_CallStmt:
+		case T_DoStmt:
+			return ZKL_STATEMENT_ROUTINE;
+		case T_TransactionStmt:
+			return ZKL_STATEMENT_COMMIT;
+		default:
+			return ZKL_STATEMENT_PLAIN;
+	}
+}
+
+static List *
+append_statement(List *statements, const char *text, Node *node, ZklStatementKind kind)
+{
+	ZklStatement *statement = palloc(sizeof(ZklStatement));
+
+	statement->kind = kind;
+	statement->text = text;
+	statement->node = node;
+	return node != NULL && IsA(node, VariableShowStmt) ? statements : lappend(statements, statement);
+}
+
+/* Does the scanner stand at a statement that takes no snapshot? */
+static bool
+begins_early_statement(const Scanner *scanner)
+{
+	static const char *const keywords[] = {"lock", "set", "reset", "show", "listen", "notify", "unlisten",
+	"checkpoint"};
+
+	for (int i = 0; i < lengthof(keywords); i++)
+		if (token_begins_with(scanner, keywords[i]))
+			return true;
+	return false;
+}
+
+/* Only the target knows the command's syntax. Its first statements must still be able to precede the snapshot. */
+static List *
+divide_unparsed(const char *source)
+{
+	List	   *statements = NIL;
+	const char *rest = source;
+	Scanner		scanner;
+
+	begin_scan(&scanner, source);
+	while (next_token(&scanner) && begins_early_statement(&scanner))
+	{
+		char	   *text;
+		List	   *parsed;
+
+		while (next_token(&scanner) && scanner.token != ';')
+			continue;
+		if (scanner.token != ';')
+			break;
+		text = pnstrdup(rest, scanner.at - rest);
+		if (!zkl_try_to_parse(text, &parsed))
+			break;
+		statements = append_statement(statements, text, linitial_node(RawStmt, parsed)->stmt, ZKL_STATEMENT_EARLY);
+		rest = scanner.at + 1;
+	}
+	scanner_finish(scanner.state);
+	return append_statement(statements, rest, NULL, ZKL_STATEMENT_PLAIN);
+}
+
+List *
+zkl_statements_of(const ZklCommand *command)
+{
+	List	   *statements = NIL;
+	int			working = 0;
+
+	if (command->statements == NIL)
+		return divide_unparsed(command->source);
+	for (int i = 0; i < list_length(command->statements); i++)
+		working += !IsA(list_nth_node(RawStmt, command->statements, i)->stmt, VariableSetStmt);
+	for (int i = 0; i < list_length(command->statements); i++)
+	{
+		const RawStmt *raw = list_nth_node(RawStmt, command->statements, i);
+		char	   *text = zkl_command_text(command, raw);
+
+		statements = append_statement(statements, text, raw->stmt, kind_of(raw->stmt, text, working == 1));
+	}
+	return statements;
+}
+
+bool
+zkl_statements_have(const List *statements, ZklStatementKind kind)
+{
+	for (int i = 0; i < list_length(statements); i++)
+		if (((const ZklStatement *) list_nth(statements, i))->kind == kind)
+			return true;
+	return false;
+}
+
+static const VariableSetStmt *
+as_set(const ZklStatement *statement)
+{
+	return statement->node != NULL && IsA(statement->node, VariableSetStmt) ?
+		castNode(VariableSetStmt, statement->node) : NULL;
+}
+
+bool
+zkl_statement_sets(const ZklStatement *statement, const char *setting)
+{
+	const VariableSetStmt *set = as_set(statement);
+
+	return set != NULL && set->name != NULL && pg_strcasecmp(set->name, setting) == 0;
+}
+
+bool
+zkl_statement_resets_all(const ZklStatement *statement)
+{
+	return as_set(statement) != NULL && as_set(statement)->kind == VAR_RESET_ALL;
+}
+
+bool
+zkl_statement_sets_isolation(const ZklStatement *statement)
+{
+	return zkl_statement_sets(statement, "transaction_isolation") ||
+		(zkl_statement_sets(statement, "TRANSACTION") && has_option(as_set(statement)->args, "transaction_isolation"));
+}
+
+char *
+zkl_statement_bind(const ZklStatement *statement, const char *tick)
+{
+	const char *copied = statement->text;
+	StringInfoData bound;
+	Scanner		scanner;
+
+	initStringInfo(&bound);
+	begin_scan(&scanner, statement->text);
+	while (next_token(&scanner))
+	{
+		if (!token_begins_with(&scanner, TICK_PARAMETER) || scanner.value.ival != 1)
+			continue;
+		appendBinaryStringInfo(&bound, copied, (int) (scanner.at - copied));
+		appendStringInfo(&bound, "(%s)", tick);
+		copied = scanner.at + strlen(TICK_PARAMETER);
+	}
+	scanner_finish(scanner.state);
+	appendStringInfoString(&bound, copied);
+	return bound.data;
+}
+
+ZklCallText
+zkl_statement_divide_call(const char *text, const FuncCall *call)
+{
+	ZklCallText parts = {0};
+	Scanner		scanner;
+
+	begin_scan(&scanner, text);
+	while (next_token(&scanner) && scanner.token != '(')
+		continue;
+	parts.procedure = pnstrdup(text, scanner.at - text);
+	for (int i = 0; i < list_length(call->args); i++)
+	{
+		const char *start;
+		int			depth = 0;
+
+		(void) next_token(&scanner);
+		if (call->func_variadic && i == list_length(call->args) - 1)
+			(void) next_token(&scanner);
+		if (IsA(list_nth(call->args, i), NamedArgExpr))
+		{
+			(void) next_token(&scanner);
+			(void) next_token(&scanner);
+		}
+		for (start = scanner.at; scanner.token != 0; (void) next_token(&scanner))
+		{
+			if (depth == 0 && (scanner.token == ',' || scanner.token == ')'))
+				break;
+			depth += (scanner.token == '(' || scanner.token == '[') - (scanner.token == ')' || scanner.token == ']');
+		}
+		parts.arguments = lappend(parts.arguments, pnstrdup(start, scanner.at - start));
+	}
+	scanner_finish(scanner.state);
+	return parts;
+}

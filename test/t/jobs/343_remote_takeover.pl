@@ -1,0 +1,180 @@
+# A remote command outlives its caller's lock. No later attempt runs beside it, and none repeats it once it has reached
+# its end. The tables have no guard. 344_remote_poolers has the same behind poolers.
+#
+# Either coordinator will do.
+
+use strict;
+use warnings;
+
+use IPC::Run;
+use PostgreSQL::Test::Utils qw(run_command);
+use Test::More;
+use ZkRemote qw(start_remote_rig target_kinds new_job run_remote outcome notes backend_with abandon take_over);
+use ZkSchedules qw(runs);
+use ZkTest;
+
+my ($target, $pg1, $pg2) = start_remote_rig(undef, "track_activity_query_size = 8192\nwal_level = replica\nmax_wal_senders = 2\nautovacuum = off");
+my ($app, $second_app) = map { ZkTest::Session->new($_, user => 'app') } $pg1, $pg2;
+my $retry = q{mode => 'retry'};
+my $wait = 'SELECT pg_advisory_xact_lock_shared(1)';
+sql($target, q{CREATE ROLE deputy LOGIN PASSWORD 'secret'});
+
+foreach my $kind (target_kinds())
+{
+	my $gate = ZkTest::Session->new($target, database => $kind);
+	sql($target, <<"END", $kind);
+SELECT "z k".zk_grant('deputy', 'fence');
+GRANT ALL ON entry TO deputy;
+SET ROLE clerk;
+CREATE PROCEDURE charge() LANGUAGE sql AS \$\$ INSERT INTO entry VALUES ('fee'); $wait \$\$;
+CREATE PROCEDURE stubborn() LANGUAGE plpgsql AS \$\$
+BEGIN
+	LOOP
+		RESET ALL;
+		PERFORM pg_advisory_unlock_all();
+		COMMIT;
+		BEGIN
+			EXECUTE '$wait';
+		EXCEPTION WHEN query_canceled THEN
+			NULL;
+		END;
+	END LOOP;
+END \$\$
+END
+
+	# Starts a new job on pg1, and returns its name and the target's process when the command waits at the gate.
+	my $start = sub {
+		my ($command, @schedule) = @_;
+		my $job = new_job(@schedule ? @schedule : $retry);
+		$gate->query('SELECT pg_advisory_lock(1)');
+		$app->send(run_remote($job, $command, $kind));
+		return ($job, backend_with(q{wait_event = 'advisory'}));
+	};
+	my $open_gate = sub { return $gate->query('SELECT pg_advisory_unlock_all()') };
+	my $second = sub { return take_over($second_app, run_remote($_[0], $_[1], $kind)) };
+
+	# A command that notes whether this process still waits at the gate.
+	my $look = sub { return "INSERT INTO entry SELECT count(*) FROM pg_locks WHERE pid = $_[0] AND locktype = 'advisory'" };
+
+	subtest "$kind: a former attempt ends first" => sub {
+		foreach my $case ([ 'after a commit', "COMMIT; INSERT INTO entry VALUES ('open'); $wait" ], [ 'that catches cancels', 'CALL stubborn()' ],
+			[ 'in one transaction', "INSERT INTO entry VALUES ('open'); $wait" ], [ 'in mode target', 'CALL charge()', q{mode => 'target'} ])
+		{
+			my ($name, $command, @schedule) = @$case;
+			my ($job, $process) = $start->($command, @schedule);
+			my $thaw = abandon($app, $job);
+			is(outcome($second->($job, $look->($process))) . ': ' . notes($kind), 'done: 0', "a statement $name");
+			is($thaw->(), 'ZK001', 'whose call fails');
+			$open_gate->();
+		}
+
+		my ($job, $process) = $start->("$wait; VACUUM entry");
+		my $thaw = abandon($app, $job);
+		$open_gate->();
+		backend_with("pid = $process AND state = 'idle'");
+		is(outcome($second->($job, "INSERT INTO entry SELECT count(*) FROM pg_stat_activity WHERE pid = $process")) . ': ' . notes($kind), 'done: 0',
+			'a connection that is about to send VACUUM');
+		$thaw->();
+
+		($job, $process) = $start->("$wait; INSERT INTO entry VALUES ('late'); COMMIT");
+		my $message = sql($target, "SELECT query FROM pg_stat_activity WHERE pid = $process");
+		$thaw = abandon($app, $job);
+		$second->($job, 'SELECT');
+		$thaw->();
+		$open_gate->();
+		my (undef, $error) = run_command([ 'psql', '-X', '-v', 'VERBOSITY=sqlstate', '-d', $target->connstr($kind), '-U', 'clerk', '-c', $message ]);
+		is("$error: " . notes($kind), 'ERROR:  ZK002: ', 'a message that arrives late does nothing');
+	};
+
+	subtest "$kind: a command stops without a successor" => sub {
+		foreach my $case ([ 'ZK001', "COMMIT; $wait" ], [ 'ZK001', 'CALL stubborn()' ], [ '57014', 'CALL stubborn()' ])
+		{
+			my ($code, $command) = @$case;
+			my ($job, $process) = $start->($command);
+			sql($pg1, $code eq 'ZK001' ? "SELECT zk_lock_break('$job')" : 'SELECT pg_cancel_backend(' . $app->backend . ')');
+			is(outcome($app->wait), $code, "$command fails with $code");
+			answer_becomes($target, "SELECT count(*) FROM pg_stat_activity WHERE pid = $process", 0, 'and its process ends');
+			$open_gate->();
+		}
+	};
+
+	subtest "$kind: a command that has reached its end" => sub {
+		my $finish_unseen = sub {
+			my ($job, $process) = $start->('CALL charge()');
+			my $thaw = abandon($app, $job);
+			$open_gate->();
+			backend_with("pid = $process AND state = 'idle'");
+			sql($pg1, 'SELECT pg_terminate_backend(' . $app->backend . ')');
+			$thaw->();
+			$app = ZkTest::Session->new($pg1, user => 'app');
+			return $job;
+		};
+		my $job = $finish_unseen->();
+		sql($target, q{SELECT "z k".zk_revoke('clerk', 'fence')}, $kind);
+		is(outcome($second->($job, 'CALL charge()')), '42501', 'another attempt fails in between');
+		sql($target, q{SELECT "z k".zk_grant('clerk', 'fence')}, $kind);
+		poll_until(sub { grep { outcome($_->query(run_remote($job, 'CALL charge()', $kind))) eq 'done' } $app, $second_app });
+		is(notes($kind), 'fee', 'it does not run again');
+		like(runs($pg2, $job, 'outcome'), qr/^done\nfailed/, 'and its tick is recorded');
+
+		$job = $finish_unseen->();
+		sql($pg2, "SELECT zk_tick_reset('$job', NULL)");
+		is(outcome($second->($job, 'SELECT 1 / 0')), '22012', 'after a reset, it does');
+		poll_until(sub { grep { outcome($_->query(run_remote($job, 'CALL charge()', $kind))) eq 'done' } $app, $second_app });
+		is(notes($kind), 'fee, fee', 'even if an attempt has failed since');
+	};
+
+	subtest "$kind: another login role" => sub {
+		sql($pg2, "ALTER USER MAPPING FOR app SERVER $kind OPTIONS (SET user 'deputy')");
+		my ($job, $process) = $start->("COMMIT; $wait");
+		my $thaw = abandon($app, $job);
+		my $command = $look->($process);
+		like($second->($job, $command), qr/ERROR:  55006: .*\nDETAIL:  Process $process of role "clerk".*\nHINT: .*pg_read_all_stats/, 'cannot see the former attempt, and waits');
+		sql($target, 'GRANT pg_read_all_stats, pg_signal_backend TO deputy');
+		is(outcome($second->($job, $command)) . ': ' . notes($kind), 'done: 0', 'with the remedy, it takes over');
+		$thaw->();
+		$open_gate->();
+
+		# The role now sees a statement that it cannot end.
+		sql($target, 'REVOKE pg_signal_backend FROM deputy');
+		($job, $process) = $start->("COMMIT; $wait; SELECT 1 / 0");
+		my ($badge) = sql($target, "SELECT query FROM pg_stat_activity WHERE pid = $process") =~ m{^(/\*.*?\*/)};
+		$open_gate->();
+		is(outcome($app->wait), '22012', 'an attempt fails');
+		$gate->query('SELECT pg_advisory_lock(1)');
+		my $copier = IPC::Run::start([ 'psql', '-Xq', '-o', '/dev/null', '-d', $target->connstr($kind), '-U', 'clerk', '-c', "$badge $wait" ]);
+		backend_with(q{wait_event = 'advisory'});
+		is(outcome($second->($job, 'COMMIT')), 'done', "its role's other connections do not delay the next, even with a copy of the badge");
+		$open_gate->();
+		ok($copier->finish, 'nor are they disturbed');
+		sql($target, 'REVOKE pg_read_all_stats FROM deputy');
+		sql($pg2, "ALTER USER MAPPING FOR app SERVER $kind OPTIONS (SET user 'clerk')");
+	};
+	$gate->quit;
+}
+
+subtest 'a synchronous standby' => sub {
+	my ($kind) = target_kinds();
+	my $gate = ZkTest::Session->new($target, database => $kind);
+	my $name_standby = sub {
+		sql($target, "ALTER SYSTEM SET synchronous_standby_names = '$_[0]'");
+		$target->reload;
+		sql($target, 'CHECKPOINT') foreach 1, 2;    # The checkpointer publishes the setting.
+	};
+	foreach my $end ('', '; COMMIT')
+	{
+		$gate->query('SELECT pg_advisory_lock(1)');
+		$app->send(run_remote(new_job($retry), "SET synchronous_commit = off; $wait$end", $kind));
+		backend_with(q{wait_event = 'advisory'});
+		$name_standby->('absent');
+		$gate->query('SELECT pg_advisory_unlock_all()');
+		ok(backend_with(q{wait_event = 'SyncRep'}), "the call waits for it, whatever the command sets$end");
+		$name_standby->('');
+		is(outcome($app->wait), 'done', 'and is then done');
+	}
+	$gate->quit;
+};
+
+$_->quit foreach $app, $second_app;
+$_->stop foreach $pg1, $pg2, $target;
+done_testing();
