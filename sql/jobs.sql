@@ -49,6 +49,9 @@ CALL zk_job_run('regress/old', 'SELECT', '1 day', '2020-01-01', 'UTC');
 -- zk_job_run_remote runs the command in the database of a foreign server, which must exist.
 CALL zk_job_run_remote('regress/settle', 'CALL settle_day($1)', server => 'bank');
 
+-- It records its attempts there with zk_fence_job.
+SELECT process, finished FROM zk_fence_job('regress/settle', zk_xact_lock_acquire('regress/settle'), 'enter');
+
 -- The coordinator keeps a job until its schedule and its tick record are removed.
 SELECT zk_job_unschedule(name), zk_tick_reset(name) FROM unnest('{regress/billing,regress/backup}'::text[]) name;
 DROP TABLE invoice;

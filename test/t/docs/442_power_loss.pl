@@ -35,7 +35,7 @@ plan skip_all => 'this user cannot filter packets in a network namespace' unless
 plan skip_all => 'no pgbouncer' unless has_pgbouncer();
 require_packages();    # pg_cron and openssl
 
-my %block = named_blocks(map { "doc/$_.md" } qw(job-commands job-rules fencing-rules install applications));
+my %block = named_blocks('test/perl/billing.md', map { "doc/$_.md" } qw(job-commands job-rules fencing-rules install applications));
 my $zk = coordinator(tick => 500, proxy => 1)->start;
 my %node = map { ($_ => installed_server($_, $zk)) } qw(pg1 pg2 pg3);
 foreach my $host (qw(pg2 pg3))
@@ -73,7 +73,7 @@ my %case = (
 	frozen_target => { host => 'pg3', limit => 80, waits => 1, address => $ANSWERS },
 	remote_busy => { remote => 1, waits => 1 },
 	remote_frozen => { remote => 1, waits => 1, address => $ANSWERS },
-	remote_statement => { remote => 1, limit => 120, waits => 1 },
+	remote_statement => { remote => 1, waits => 1 },
 	remote_dead_target => { remote => 1, host => 'pg3', limit => 120, waits => 1 });
 $case{$_} = { %defaults, %{ $case{$_} } } foreach keys %case;
 my @cases = sort keys %case;

@@ -1,12 +1,12 @@
-# A reader who has followed doc/install.md can paste the blocks of doc/job-commands.md. The second server finishes
-# the job when the first one dies or loses the lock, and each account is billed once.
+# The blocks of doc/job-commands.md work on the servers of doc/install.md. The second server finishes the job when the
+# first one dies or loses the lock, and each account is billed once.
 
 use strict;
 use warnings;
 
 use PostgreSQL::Test::Utils qw(slurp_file);
 use Test::More;
-use ZkHosts qw(require_packages open_page take unused_blocks on_host follow check_block create_cluster
+use ZkHosts qw(require_packages open_page take unused_blocks on_host shell check_block create_cluster
   installed_server problems);
 use ZkManual qw(named_blocks reader_session);
 use ZkTest;
@@ -17,6 +17,10 @@ my @servers = qw(pg1 pg2);
 my $zk = coordinator(tick => 500)->start;
 my %node = map { ($_ => installed_server($_, $zk)) } @servers;
 my $ledger = $node{ledger} = create_cluster('ledger', remote => 1);
+
+my %around = named_blocks('test/perl/billing.md');
+
+sub block { my ($name) = @_; return $around{$name} // take($name); }
 
 sub session_on
 {
@@ -39,11 +43,11 @@ sub printed
 sub paste
 {
 	my ($name) = @_;
-	my ($hosts) = take($name) =~ /\A-- On (.*)/ or die "the block $name names no host";
+	my ($hosts) = block($name) =~ /\A-- On (.*)/ or die "the block $name names no host";
 	foreach my $host (split / and /, $hosts)
 	{
 		my $seconds = $host eq 'pg1' ? 1000 : 0;
-		check_block($name, printed($host, on_host($host, take($name)) =~ s/pg_sleep\(1\)/pg_sleep($seconds)/r));
+		check_block($name, printed($host, on_host($host, block($name)) =~ s/pg_sleep\(1\)/pg_sleep($seconds)/r));
 	}
 	return;
 }
@@ -55,19 +59,19 @@ sub start_job
 {
 	sql($ledger, 'UPDATE account SET due = 5');
 	my $session = session_on('pg1');
-	$session->send(take('billing-start'));
+	$session->send(block('billing-start'));
 	$ledger->poll_query_until('postgres', 'SELECT count(*) = 100 FROM account WHERE due = 0') or die 'no commit';
 	return $session;
 }
 
 sub take_over
 {
-	return defined poll_until(sub { sleep 1; printed('pg2', take('billing-takeover')) =~ /^ done /m });
+	return defined poll_until(sub { sleep 1; printed('pg2', block('billing-takeover')) =~ /^ done /m });
 }
 
 open_page('doc/job-commands.md');
 paste('billing-table');
-follow('billing-access', 'ledger');
+unlike(shell('ledger', block('billing-access')), qr/ERROR|FATAL|Error/, 'the ledger admits the servers');
 paste('billing-before');
 printed('pg2', 'SET ROLE app; CALL bill()');
 is(balances(), '5|3000', 'the ordinary procedure bills each account');
@@ -76,7 +80,7 @@ paste('billing-guard');
 is(printed('ledger', 'UPDATE account SET due = 5'), 'UPDATE 3000', 'the guard lets others change the amounts');
 like(printed('pg2', 'SET ROLE app; CALL bill()'), qr/ERROR: .*token/, 'but refuses the old procedure');
 paste($_) foreach qw(billing-options billing-after);
-my ($before, $after) = map { take("billing-$_") =~ /PROCEDURE (.*)/s } qw(before after);
+my ($before, $after) = map { block("billing-$_") =~ /PROCEDURE (.*)/s } qw(before after);
 is($after =~ s/^.*-- added\n//mr, $before, 'the procedures differ in one line');
 is($node{pg2}->safe_psql('jobs', 'SHOW zklock.end_former_writer', extra_params => [qw(-U app)]), 'on',
 	"the job's role has the setting when it logs in");
@@ -87,13 +91,13 @@ my $hour = ((gmtime)[2] + 12) % 24;
 sql($node{pg1}, "SELECT zk_job_schedule('billing', '0 $hour * * *')", 'jobs');
 
 my $first = start_job();
-like(printed('pg2', take('billing-takeover')), qr/^ busy /m, 'the second server finds the job busy');
+like(printed('pg2', block('billing-takeover')), qr/^ busy /m, 'the second server finds the job busy');
 $node{pg1}->stop('immediate');
 my $crashed_at = time;
 ok(take_over(), 'and takes it over after a crash');
 diag 'the job is done ', time - $crashed_at, ' s after the crash';
 is(balances(), '10|3000', 'each account is billed once');
-paste('billing-runs');
+is(sql($node{pg2}, q{SELECT outcome FROM zk_job_runs('billing')}, 'jobs'), "done\nlost", 'the history has both attempts');
 $first->quit;
 
 $node{pg1}->start;
@@ -107,7 +111,7 @@ $first->quit;
 
 sql($ledger, 'UPDATE account SET due = 5');
 sql($node{pg2}, q{SELECT zk_job_add_tick('billing')}, 'jobs');
-follow('billing-cron', 'pg2');
+unlike(shell('pg2', block('billing-cron')), qr/ERROR|WARNING|FATAL/, 'pg_cron gets the call');
 ok($node{pg2}->poll_query_until('postgres', q{SELECT bool_or(status = 'succeeded') FROM cron.job_run_details}),
 	'pg_cron calls the job');
 is(balances(), '20|3000', 'and it does its work');

@@ -1,5 +1,5 @@
-# The examples chunked_update.sql and several_databases.sql continue after a failure, and touch only their rows.
-# Each runs on a plain table, and on a partitioned one with a composite key and a timestamp in UTC. The caller has
+# The example several_databases.sql continues after a failure, and touches only its rows.
+# It runs on a plain table, and on a partitioned one with a composite key and a timestamp in UTC. The caller has
 # another time zone.
 #
 # Either coordinator will do.
@@ -43,13 +43,10 @@ sub set_up
 		sql($node, "DROP SCHEMA IF EXISTS $name CASCADE; CREATE SCHEMA $name;"
 			  . "IMPORT FOREIGN SCHEMA public LIMIT TO (item, zk_fence_remote) FROM SERVER $name INTO $name");
 	}
-	sql($node, 'DROP PROCEDURE IF EXISTS clear_amounts, send_to_both');
-	$node->safe_psql('postgres', slurp_file("doc/examples/$_.sql")) foreach qw(chunked_update several_databases);
-	foreach my $job (qw(clear send-both))
-	{
-		sql($node, "SELECT zk_job_unschedule('$job'), zk_tick_reset('$job')");
-		sql($node, "SELECT zk_job_schedule('$job', '\@yearly', first_at => '2020-01-01')");
-	}
+	sql($node, 'DROP PROCEDURE IF EXISTS send_to_both');
+	$node->safe_psql('postgres', slurp_file('doc/examples/several_databases.sql'));
+	sql($node, q{SELECT zk_job_unschedule('send-both'), zk_tick_reset('send-both')});
+	sql($node, q{SELECT zk_job_schedule('send-both', '@yearly', first_at => '2020-01-01')});
 	return;
 }
 
@@ -65,21 +62,6 @@ sub call
 foreach my $kind (sort keys %tables)
 {
 	set_up($kind);
-
-	# The cutoff is at 02:00 on 3 December. In the partitioned table, young rows share their ids and ctids with old ones.
-	my $offset = $kind eq 'plain' ? 10_000 : 0;
-	sql($node, <<"END", 'src');
-INSERT INTO item (id, amount, at) SELECT n, 1, '2019-06-01' FROM generate_series(1, 7500) n;
-INSERT INTO item (id, amount, at) SELECT n + $offset, 1, '2019-12-03 05:00' FROM generate_series(1, 7500) n;
-ALTER TABLE item ADD CONSTRAINT fault CHECK (amount IS NOT NULL OR id <> 1500)
-END
-	my $cleared = q{SELECT count(*), max(at)::date FROM item WHERE amount IS NULL};
-	like(call('clear', 'clear_amounts'), qr/violates check constraint "fault"/, "$kind: the update fails in its second chunk");
-	is(sql($node, $cleared, 'src'), '1000|2019-06-01', "$kind: the first chunk stays committed");
-	sql($node, 'ALTER TABLE item DROP CONSTRAINT fault', 'src');
-	is(call('clear', 'clear_amounts'), 'done', "$kind: the next attempt finishes");
-	is(sql($node, $cleared, 'src'), '7500|2019-06-01', "$kind: exactly the old rows are updated");
-	is(sql($node, q{SELECT rows_done FROM zk_job_runs('clear')}), "6500\n1000", "$kind: each attempt has counted its rows");
 
 	# Only row 3 is from the day before the tick in UTC.
 	sql($node, q{TRUNCATE item; INSERT INTO item (id, amount, at)

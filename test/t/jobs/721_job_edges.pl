@@ -122,23 +122,23 @@ like($s->query(due('second fails', 'retry', "SELECT 1 / (\$1 = '$t0')::int")), q
 # The recipes
 my %block = named_blocks('doc/job-rules.md');
 $s->query(register('vacuum', 'retry'));
-like($s->query(run_due('vacuum', $_)), qr/ERROR:  25001: .*HINT: .*dblink_exec.*zklock-run/s, "$_: the error has a hint")
+like($s->query(run_due('vacuum', $_)), qr/ERROR:  25001: .*HINT: .*zk_job_run_remote/s, "$_: the error has a hint")
   foreach 'VACUUM', 'REINDEX DATABASE postgres', 'DO $$ BEGIN VACUUM; END $$';
-unlike($s->query(run_due('vacuum', 'SELECT; SET TRANSACTION ISOLATION LEVEL SERIALIZABLE')), qr/zklock-run|08006/, 'another 25001 has not');
-sql($node, 'CREATE TABLE invoice (n int); ' . $block{'vacuum-schedule'} . q{SELECT zk_job_add_tick('vacuum/invoice')});
-{
-	local @ENV{qw(PGHOST PGPORT)} = ($node->host, $node->port);
-	command_ok([ 'sh', '-c', $block{vacuum} =~ s/\bjobs\b/postgres/gr =~ s/-q/-q -g 4s/r ], 'VACUUM runs as a job');
-}
-is(sql($node, q{SELECT pg_stat_get_vacuum_count('invoice'::regclass)}) . job($node, 'vacuum/invoice', 'state'), '1idle', 'once');
+unlike($s->query(run_due('vacuum', 'SELECT; SET TRANSACTION ISOLATION LEVEL SERIALIZABLE')), qr/zk_job_run_remote|08006/, 'another 25001 has not');
 sql($node, <<"END");
+CREATE TABLE invoice (n int);
 CREATE EXTENSION dblink;
 CREATE SERVER shop FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '@{[ $node->host ]}', port '@{[ $node->port ]}', dbname 'postgres');
-CREATE USER MAPPING FOR CURRENT_USER SERVER shop;
-SELECT zk_job_add_tick('vacuum/invoice')
+CREATE USER MAPPING FOR CURRENT_USER SERVER shop
 END
-like($s->query($block{'vacuum-dblink'}), qr/^done\|/, 'the job can send VACUUM through dblink');
-is(sql($node, q{SELECT pg_stat_get_vacuum_count('invoice'::regclass)}), 2, 'and it has run there');
+my ($schedule_vacuum, $call_vacuum) = $block{vacuum} =~ /^((?:SELECT|CALL) .*)/mg;
+sql($node, $schedule_vacuum);
+foreach my $call ($call_vacuum, $call_vacuum =~ s/VACUUM invoice/CREATE INDEX CONCURRENTLY ON invoice (n)/r)
+{
+	sql($node, q{SELECT zk_job_add_tick('vacuum/invoice')});
+	like($s->query($call), qr/^done\|/, "$call can lead to its own database");
+}
+is(sql($node, q{SELECT pg_stat_get_vacuum_count('invoice'::regclass)}), 1, 'VACUUM has run there once');
 
 sql($node, <<'END');
 CREATE TABLE steps (n serial, step text);
