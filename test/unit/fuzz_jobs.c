@@ -161,7 +161,7 @@ try_record(const char *bytes, size_t size)
 	if (!zkl_record_read(bytes, size, &record))
 		return;
 	zkl_status_abandon(&record);
-	(void) zkl_status_enforce_limit(&record);
+	(void) zkl_status_enforce_limit(&record, 0);
 	if (!zkl_status_is_delayed(&record, 0, 0) && !zkl_turns_yield(&record.turns, &call))
 		zkl_status_start(&record, &call, "a", 1);
 	MUST(zkl_record_write(&record, first) < ZKL_RECORD_SIZE);

@@ -291,7 +291,7 @@ fail_attempt(ZklRecord *record, int64_t token, const char *error, ZklErrorUse us
 	for (int i = 0; i < 2; i++)
 	{
 		zkl_status_report(record, &report);
-		(void) zkl_status_enforce_limit(record);
+		(void) zkl_status_enforce_limit(record, NOW + token);
 		*record = stored(record);
 	}
 }
@@ -326,7 +326,8 @@ test_cause(void)
 
 	record.max_attempts = 1;
 	fail_attempt(&record, 9, "late", ZKL_ERROR_IS_OMITTED);
-	CHECK_STR(record.error, "the tick is skipped after 1 failed attempt; its cause", "max_attempts names the cause");
+	CHECK_STR(zkl_status_shown_error(&record, NULL, NOW + 2 * ZKL_GAP_PERIOD),
+			  "the tick is skipped after 1 failed attempt; its cause", "max_attempts names the cause");
 }
 
 /* Starts an attempt, and lets it succeed with a warning. Its report is applied twice. */
@@ -355,9 +356,11 @@ test_warning(void)
 	CHECK_STR(record.error, "warning", "a warning replaces an earlier error");
 	CHECK(record.failures == 0 && record.last_tick == NOW, "and its tick is done");
 
-	zkl_status_note(&record, ZKL_LACK_PHRASE, NOW);
+	zkl_status_note_lack(&record, 0, "a lack", NOW);
+	record.owner = 0;
 	succeed_with_warning(&record, 3, NOW + 3599 * ZKL_CALENDAR_SECOND);
-	CHECK_STR(record.error, ZKL_LACK_PHRASE, "it does not end the alert for a lacking tick");
+	CHECK_STR(record.error, "a lack", "it does not replace the text about a lacking tick");
+	CHECK(record.events[ZKL_JOB_WORK_MISSING] == NOW + 3599 * ZKL_CALENDAR_SECOND, "but is an event of its own");
 	succeed_with_warning(&record, 4, NOW + 3600 * ZKL_CALENDAR_SECOND);
 	CHECK_STR(record.error, "warning", "but replaces that text after an hour");
 

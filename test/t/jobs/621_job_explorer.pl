@@ -24,7 +24,7 @@ my %faults = (
 	'zk_job_unschedule drops a tick in silence' => [ 2, 'change.c', 'due <= change->now ? due : NONE', 'NONE' ],
 	'a new timeout applies to the running attempt' => [ 6, 'status.c', 'record->attempt_timeout > 0 && now - record->started_at > record->attempt_timeout',
 		'record->timeout > 0 && now - record->started_at > record->timeout' ],
-	'a committed tick stays skipped' => [ 6, 'status.c', 'tick == record->tried_tick &&', 'false &&' ],
+	'a committed tick stays skipped' => [ 6, 'status.c', 'record->first_owed = ZKL_CALENDAR_NONE; zkl_status_close_gap(record, tick);', 'record->first_owed = ZKL_CALENDAR_NONE;' ],
 	'a target without marks repeats ticks' => [ 1, 'call.c', 'call->error = ZKL_CALL_UNMARKED;', '(void) 0;' ],
 	'a row without a tick counts as a reset' => [ 1, 'call.c', 'call->row != ZKL_ROW_HAS_PROGRESS', 'call->row == ZKL_ROW_MISSING' ],
 	'an attempt ignores a new schedule in mode target' => [ 1, 'call.c', 'return record->mode != ZKL_JOB_TARGET ||', 'return true ||' ],
@@ -43,6 +43,13 @@ my %faults = (
 	  [ 5, 'call.c', 'record->failures > 0 && record->tick == turn.tick;', 'record->failures > 0;' ],
 	'a command that has reached its end runs again' => [ 1, 'ticks.c', 'return ticks->has_unfinished &&', 'return false &&' ],
 	'the end of another command counts' => [ 2, 'ticks.c', ' && ticks->token == token;', ';' ],
+	'max_attempts leaves no gap' => [ 2, 'status.c', 'zkl_gaps_add(&record->gaps, &gap);', '(void) 0;' ],
+	'a reopened tick in the target runs again' => [ 10, 'call.c', 'if (call->found_done != ZKL_CALENDAR_NONE)', 'if (false)' ],
+	'a reopened tick without retry runs again' => [ 1, 'call.c', 'if (call->mode == ZKL_JOB_NO_RETRY) zkl_gaps_remove', 'if (false) zkl_gaps_remove' ],
+	'a reopened tick moves the last tick back' => [ 10, 'status.c', 'report->tick_is_over && report->is_behind', 'false' ],
+	'a reopened tick waits for another caller' => [ 10, 'call.c', '.failures == 0) return true;', '.failures < 0) return true;' ],
+	'a reopened command that has reached its end runs again' => [ 1, 'call.c', 'record->gaps.list[i].claim == token', 'false' ],
+	'a skip drops a reopened tick in silence' => [ 2, 'change.c', 'change->withdrawn = gap->first;', '(void) 0;' ],
 	'a key is not stored' => [ 7, 'record.c', 'record->unreported && record->attempt_timeout != record->timeout', 'false' ]);
 
 sub object

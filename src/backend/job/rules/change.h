@@ -25,7 +25,11 @@ typedef enum ZklChangeError
 	ZKL_CHANGE_REPEATS,			/* "tick" could start again */
 	ZKL_CHANGE_OFF_SCHEDULE,
 	ZKL_CHANGE_TOO_EARLY,		/* "latest" is not in the past */
-	ZKL_CHANGE_NO_RETRY
+	ZKL_CHANGE_NO_RETRY,
+	ZKL_CHANGE_NOT_LOST,		/* no gap has the tick */
+	ZKL_CHANGE_STILL_OPEN,		/* a longer max_delay has opened it again */
+	ZKL_CHANGE_MAY_BE_DONE,		/* its gap is final */
+	ZKL_CHANGE_OTHER_REOPENED	/* "tick" is reopened already */
 } ZklChangeError;
 
 typedef struct ZklChange
@@ -49,6 +53,7 @@ typedef struct ZklChange
 	int64_t		added;			/* an added tick that is made or removed */
 	int64_t		reopened;		/* the first tick that an undone skip opens
 								 * after a foreign tick */
+	int64_t		withdrawn;		/* a tick that is no longer reopened */
 } ZklChange;
 
 /* The request of zk_job_schedule. */
@@ -76,6 +81,12 @@ extern void zkl_change_skip(ZklChange *change, ZklRecord *record, int64_t up_to)
  * sets only change->tick, and the caller must not write the record.
  */
 extern ZklChangeError zkl_change_add_tick(ZklChange *change, ZklRecord *record);
+
+/*
+ * Reopens a tick, and sets change->tick to it. A request for the tick that is reopened already changes nothing. The
+ * caller must not write the record after an error.
+ */
+extern ZklChangeError zkl_change_reopen(ZklChange *change, ZklRecord *record, int64_t tick);
 
 extern void zkl_change_pause(ZklRecord *record, bool paused);
 extern ZklChangeError zkl_change_retry(ZklRecord *record, int64_t delay, int64_t max_attempts);

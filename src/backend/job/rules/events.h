@@ -1,0 +1,30 @@
+/*-------------------------------------------------------------------------
+ *
+ * events.h
+ *	  The stored form of a job's events.
+ *
+ * An event is a gap, or the latest time at which something of one kind has happened. doc/internals/formats.md has the
+ * format. This file is pure.
+ *
+ * Copyright (c) 2026, zklock developers
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef ZKL_JOB_EVENTS_H
+#define ZKL_JOB_EVENTS_H
+
+#include "backend/job/rules/record.h"
+
+/* Room for the text of all events. */
+#define ZKL_EVENTS_SIZE		640
+
+/*
+ * Writes the events that the key "gap" does not have. "first" gets the most important ones, as far as a server of 1.15
+ * keeps them, and "rest" the others.
+ */
+extern void zkl_job_events_write(const ZklRecord *record, char first[ZKL_EVENTS_SIZE], char rest[ZKL_EVENTS_SIZE]);
+
+/* Adds the events of such a text, which it overwrites. It ignores each word that it does not understand. */
+extern void zkl_job_events_read(ZklRecord *record, char *text);
+
+#endif							/* ZKL_JOB_EVENTS_H */
