@@ -124,7 +124,7 @@ add_item(const ZklQuestion *question, ZklAnswer *page, const char *key, size_t l
 		(page->nitems > 0 && strcmp(item->name, item[-1].name) == 0))
 		return;
 	item->exists = true;
-	item->len = (int) Min(kv->value.len, ZKL_NOTE_SIZE);
+	item->len = (int) Min(kv->value.len, ZKL_LIST_DATA_SIZE);
 	if (item->len > 0)
 		memcpy(item->data, kv->value.data, item->len);
 	if (question->note.kind == ZKL_NOTE_MEMBER && zkl_nodedata_read(item->data, item->len, &member))

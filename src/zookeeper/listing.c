@@ -259,7 +259,7 @@ on_item(Zk *zk, ZklOp *op, ZklTime now)
 	{
 		item->exists = true;
 		item->created = op->ctime;
-		item->len = Min(op->len, ZKL_NOTE_SIZE);
+		item->len = Min(op->len, ZKL_LIST_DATA_SIZE);
 		memcpy(item->data, op->text, item->len);
 	}
 	else if (op->rc == ZKL_RC_OK)

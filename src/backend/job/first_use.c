@@ -90,13 +90,11 @@ before_foreign_use(const PlannedStmt *plan)
 }
 
 void
-zkl_first_use_owe_tick(Oid target, const char *job, int64 token, TimestampTz tick)
+zkl_first_use_owe_tick(const ZklTickRequest *request)
 {
-	ZklTickRequest request = {.target = target, .user = GetUserId(), .job = job, .token = token, .tick = tick};
-
-	zkl_target_check(target);
-	owed.request = request;
-	owed.server = GetForeignTable(target)->serverid;
+	zkl_target_check(request->target);
+	owed.request = *request;
+	owed.server = GetForeignTable(request->target)->serverid;
 	owed.is_being_taken = false;
 	owed.failure = NULL;
 	zkl_before_foreign_use = before_foreign_use;

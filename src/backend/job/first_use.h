@@ -10,13 +10,13 @@
 #ifndef ZKL_FIRST_USE_H
 #define ZKL_FIRST_USE_H
 
-#include "datatype/timestamp.h"
+#include "backend/job/target.h"
 
 /*
- * Makes this transaction take the tick, as the current user, before it first uses the target. "job" must last
+ * Makes this transaction take the tick, before it first uses the target. The request's strings must last
  * as long as the transaction.
  */
-extern void zkl_first_use_owe_tick(Oid target, const char *job, int64 token, TimestampTz tick);
+extern void zkl_first_use_owe_tick(const ZklTickRequest *request);
 
 /* The command has ended. Takes the tick unless the transaction has it. This must precede the commit. */
 extern void zkl_first_use_settle(void);

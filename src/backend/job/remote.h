@@ -126,7 +126,7 @@ extern char *zkl_remote_tick_literal(TimestampTz tick);
 extern char *zkl_remote_step_call(const ZklRemote *remote, const char *step);
 
 /* Returns an INSERT that presents the token, and returns "passed". With "takes_tick", it also takes the tick. */
-extern char *zkl_remote_presentation(const ZklRemote *remote, bool takes_tick);
+extern char *zkl_remote_presentation(const ZklRemote *remote, const char *resource, bool takes_tick);
 
 /* Returns a DO statement with that PL/pgSQL. */
 extern char *zkl_remote_do(const char *declarations, const char *body);
@@ -138,8 +138,8 @@ extern char *zkl_remote_dynamic(const ZklRemote *remote, const ZklStatement *sta
 extern char *zkl_remote_restore_role(const ZklRemote *remote, const char *scope);
 extern char *zkl_remote_prepare_session(const char *scope);
 
-/* Adds the statement that reads the job's progress. The other function reads its result, as last_tick does. */
-extern ZklRows *zkl_remote_add_progress(ZklRemote *remote);
+/* Adds the statement that reads a resource's tick. The other function reads its result, as last_tick does. */
+extern ZklRows *zkl_remote_add_progress(ZklRemote *remote, const char *resource);
 extern ZklTargetRow zkl_remote_read_progress(const ZklRows *progress, TimestampTz *tick);
 
 /* Makes the target end the transaction if this server is silent for the session timeout. */

@@ -39,15 +39,15 @@ zkl_remote_step_call(const ZklRemote *remote, const char *step)
 }
 
 char *
-zkl_remote_presentation(const ZklRemote *remote, bool takes_tick)
+zkl_remote_presentation(const ZklRemote *remote, const char *resource, bool takes_tick)
 {
 	return zkl_fill("INSERT INTO {schema}.zk_fence_remote (resource, token, tick, passed) "
-					"VALUES ({job}, {token}, {tick}, {is_bound}) RETURNING passed",
+					"VALUES ({resource}, {token}, {tick}, {is_bound}) RETURNING passed",
 					"schema", remote->target.schema,
-					"job", quote_literal_cstr(remote->route.job),
+					"resource", quote_literal_cstr(resource),
 					"token", psprintf(INT64_FORMAT, remote->attempt.token),
 					"tick", takes_tick ? zkl_remote_tick_literal(remote->attempt.tick) : "NULL",
-					"is_bound", zkl_end_former_writer ? "false" : "NULL",
+					"is_bound", zkl_end_former_writer && resource == remote->route.job ? "false" : "NULL",
 					NULL);
 }
 
@@ -91,13 +91,13 @@ zkl_remote_prepare_session(const char *scope)
 }
 
 ZklRows *
-zkl_remote_add_progress(ZklRemote *remote)
+zkl_remote_add_progress(ZklRemote *remote, const char *resource)
 {
 	return zkl_link_add(&remote->link, 1,
 						zkl_fill("SELECT pg_catalog.to_json(" ZKL_TARGET_PROGRESS ") OPERATOR(pg_catalog.#>>) '{}' "
-								 "FROM {schema}.zk_fence_remote WHERE resource OPERATOR(pg_catalog.=) {job}",
+								 "FROM {schema}.zk_fence_remote WHERE resource OPERATOR(pg_catalog.=) {resource}",
 								 "schema", remote->target.schema,
-								 "job", quote_literal_cstr(remote->route.job),
+								 "resource", quote_literal_cstr(resource),
 								 NULL));
 }
 

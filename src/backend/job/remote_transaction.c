@@ -74,22 +74,30 @@ count_early(const List *statements)
 	return count;
 }
 
+static void
+add_presentation(StringInfo body, const ZklRemote *remote, const char *resource, bool takes_tick)
+{
+	appendStringInfo(body, "%s INTO is_free;\n%s", zkl_remote_presentation(remote, resource, takes_tick),
+					 takes_tick ? refuse_taken_tick : "");
+}
+
 /* Presents the token, and records now what the commit will make true. The command could make it read-only later. */
 static void
 add_token(ZklRemote *remote)
 {
 	ZklLink    *link = &remote->link;
 	bool		has_target = !remote->attempt.command->may_commit;
+	const ZklTickPlace *place = &remote->route.place;
 	StringInfo	body = makeStringInfo();
 
 	zkl_remote_add_idle_limit(link);
 	if (remote->target.checks_client)
 		(void) zkl_link_add(link, 0, "SET LOCAL client_connection_check_interval = '" ZKL_CLIENT_CHECK_INTERVAL "'");
 	appendStringInfoString(body, zkl_remote_restore_role(remote, "LOCAL"));
-	appendStringInfo(body, "%s INTO is_free;\n", zkl_remote_presentation(remote, has_target));
-	if (has_target)
-		appendStringInfoString(body, refuse_taken_tick);
-	else
+	add_presentation(body, remote, remote->route.job, has_target && !place->is_behind);
+	if (has_target && place->reopened != NULL)
+		add_presentation(body, remote, place->reopened, true);
+	if (!has_target)
 		appendStringInfo(body, "PERFORM %s;\n", zkl_remote_step_call(remote, "finish"));
 	appendStringInfo(body, "%s%s%s", watch_caller, zkl_remote_prepare_session("LOCAL"), return_to_role);
 	(void) zkl_link_add(link, 0, zkl_remote_do(role_variables, body->data));
@@ -127,6 +135,7 @@ zkl_remote_run_transaction(ZklRemote *remote)
 	const ZklRemoteAttempt *attempt = &remote->attempt;
 	ZklLink    *link = &remote->link;
 	int			early = count_early(attempt->statements);
+	const char *reopened = remote->route.place.reopened;
 	ZklRows    *progress = NULL;
 	TimestampTz recorded = attempt->tick;
 
@@ -138,7 +147,7 @@ zkl_remote_run_transaction(ZklRemote *remote)
 		add_statement(remote, list_nth(attempt->statements, i));
 	add_end_of_command(remote);
 	if (!attempt->command->may_commit)
-		progress = zkl_remote_add_progress(remote);
+		progress = zkl_remote_add_progress(remote, reopened != NULL ? reopened : remote->route.job);
 	zkl_remote_run(remote, ZKL_REMOTE_COMMAND);
 	if (progress != NULL)
 		(void) zkl_remote_read_progress(progress, &recorded);

@@ -12,6 +12,7 @@
 #include "postgres.h"
 
 #include "executor/spi.h"
+#include "miscadmin.h"
 
 #include "backend/job/first_use.h"
 #include "backend/job/route.h"
@@ -30,9 +31,9 @@ target_of(const ZklRoute *route)
 }
 
 static ZklTargetRow
-last_tick(ZklRoute *route, TimestampTz *tick)
+last_tick(ZklRoute *route, const char *resource, TimestampTz *tick)
 {
-	return zkl_target_last_tick(target_of(route), route->job, tick);
+	return zkl_target_last_tick(target_of(route), resource, tick);
 }
 
 static const char *
@@ -56,10 +57,19 @@ end_reading(ZklRoute *route)
 	}
 }
 
+static ZklTickRequest
+make_request(const ZklRoute *route, int64 token, TimestampTz tick)
+{
+	return (ZklTickRequest) {.target = target_of(route), .user = GetUserId(), .job = route->job, .place = route->place,
+	.token = token, .tick = tick};
+}
+
 static bool
 take_tick(ZklRoute *route, const ZklCommand *command, int64 token, TimestampTz tick)
 {
-	return zkl_target_present(target_of(route), route->job, token, &tick, true);
+	ZklTickRequest request = make_request(route, token, tick);
+
+	return zkl_target_take_tick(&request);
 }
 
 /*
@@ -69,8 +79,10 @@ take_tick(ZklRoute *route, const ZklCommand *command, int64 token, TimestampTz t
 static void
 run(ZklRoute *route, const ZklCommand *command, int64 token, TimestampTz tick, ZklSession *session)
 {
+	ZklTickRequest request = make_request(route, token, tick);
+
 	SPI_rollback();
-	zkl_first_use_owe_tick(target_of(route), route->job, token, tick);
+	zkl_first_use_owe_tick(&request);
 	zkl_target_forbid_dblink();
 	zkl_command_execute(command, tick, session);
 	zkl_target_refuse_other_writes(target_of(route), route->job);

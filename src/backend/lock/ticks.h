@@ -40,6 +40,9 @@ extern ZklTickClaim *zkl_tick_claim_as_holder(const char *name, int64 token, Tim
  */
 extern ZklTickClaim *zkl_tick_adopt_claim(const char *name, int64 token, TimestampTz tick);
 
+/* Returns a claim for a tick that its caller records elsewhere. Its completion only checks the standbys. */
+extern ZklTickClaim *zkl_tick_claim_unrecorded(const char *name, TimestampTz tick, bool retry);
+
 /* Does the work of zk_tick_reset. Before it creates a record, it asks whether the job is scheduled. */
 extern void zkl_tick_reset_call(FunctionCallInfo fcinfo, bool (*is_scheduled) (const char *name));
 

@@ -43,10 +43,10 @@ foreach my $case (
 {
 	my ($name, $mode, $call) = @$case;
 	neglected_job($name, "mode => '$mode'");
-	like(answer($node, $call), qr/skips 2 ticks.*\nHINT:  No call runs a skipped tick/, "$name: the call warns");
+	like(answer($node, $call), qr/skips 2 ticks.*\nHINT:  zk_job_reopen runs a skipped tick/, "$name: the call warns");
 	is(runs($node, $name, 'tick, outcome, error'), "$t2|done|\n$row", "$name: the history has the first tick and the number");
 	is(job($node, $name, 'state, last_error, last_error_at'), "idle|$report|", "$name: so has zk_jobs");
-	is(finding($name), "warning|$report.", "$name: and zk_check()");
+	like(finding($name), qr/^warning\|At .*, a call found that ticks were missed. Lost ticks that are not done: 2.\z/, "$name: and zk_check()");
 }
 
 foreach (1 .. 15)
@@ -87,8 +87,8 @@ foreach (1 .. 4)
 	sql($node, 'SELECT pg_sleep(2.1)');
 	answer($node, run_due('slow', 'SELECT'));
 }
-is(runs($node, 'slow', q{count(*) FILTER (WHERE outcome = 'missed'), count(*) FILTER (WHERE outcome = 'failed')}),
-	'3|1', 'the history keeps three gaps, beside the failures');
+is(runs($node, 'slow', q{count(*) FILTER (WHERE error ~ 'missed'), count(*) FILTER (WHERE outcome = 'failed')}),
+	'4|1', 'the history shows each gap, beside the failures');
 
 sql($node, schedule_hourly('lost'));
 sql($node, q{SELECT zk_job_begin('lost', 'elsewhere'); SELECT 1});

@@ -1,0 +1,185 @@
+# zk_job_reopen runs one tick that was missed or given up, once, in each mode and through each interface.
+#
+# Either coordinator will do.
+
+use strict;
+use warnings;
+
+use JSON::PP qw(decode_json encode_json);
+use Test::More;
+use ZkJobs qw(start_ledger link_ledger wait_for_waiter);
+use ZkManual qw(named_blocks);
+use ZkSchedules qw(job_server tick schedule_hourly run_due job runs answer record_path);
+use ZkTest;
+
+my $zk = coordinator(tick => 2000)->start;
+my $node = job_server('a', $zk);
+my $ledger = start_ledger(<<'END', 'timezone = UTC');
+CREATE TABLE entry (job text, tick timestamptz);
+CREATE TABLE broken (job text, tick timestamptz);
+CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+	PERFORM pg_advisory_xact_lock_shared(1), 1 / (count(*) - 1) FROM public.broken WHERE (job, tick) = (NEW.job, NEW.tick);
+	RETURN NEW;
+END $$;
+CREATE TRIGGER refuse BEFORE INSERT ON entry FOR EACH ROW EXECUTE FUNCTION refuse();
+END
+link_ledger($node, $ledger);
+sql($node, 'CREATE EXTENSION dblink');
+my ($t0, $t1, $t2, $t3) = map { tick($_) } 0 .. 3;
+
+sub change_record
+{
+	my ($name, $change) = @_;
+	my $record = decode_json($zk->get(record_path($name)));
+	$change->($record);
+	$zk->set(record_path($name), encode_json($record));
+	return;
+}
+
+# Stores a job whose ticks 0 and 1 were open, and have closed.
+sub neglected_job
+{
+	my ($name, $mode) = @_;
+	sql($node, schedule_hourly($name, "mode => '$mode'", q{max_delay => '1 day'}));
+	change_record($name, sub { my ($record) = @_; delete $record->{max_delay} });
+	return;
+}
+
+sub reopen { my ($name, $tick) = @_; return answer($node, "SELECT zk_job_reopen('$name', '$tick')"); }
+sub entries { my ($name) = @_; return sql($ledger, "SELECT string_agg(tick::text, ', ' ORDER BY ctid) FROM entry WHERE job = '$name'"); }
+sub finding { my ($name) = @_; return sql($node, qq{SELECT status, detail FROM zk_check() WHERE subject = 'job "$name"'}); }
+
+# Each way has a mode, and makes the statements of one call.
+my $work = q{INSERT INTO ledger.entry VALUES ('%s', $1)};
+my $remote = sub { my ($name) = @_; return sprintf "CALL zk_job_run_remote('$name', \$c\$$work\$c\$, 'ledger')" =~ s/ledger\.//r, $name; };
+my $local = sub { my ($name, @more) = @_; return run_due($name, sprintf($work, $name), @more); };
+my $client = sub {
+	my ($name) = @_;
+	return "INSERT INTO ledger.entry SELECT '$name', tick FROM zk_job_begin('$name') WHERE outcome = 'started'; SELECT zk_job_end('$name')";
+};
+my %ways = (
+	'retry' => [ 'retry', $local ],
+	'no retry' => [ 'no retry', $local ],
+	'client' => [ 'retry', $client ],
+	'client without retry' => [ 'no retry', $client ],
+	'target' => [ 'target', sub { my ($name) = @_; return $local->($name, q{target => 'ledger.zk_fence_remote'}); } ],
+	'remote target' => [ 'target', $remote ],
+	'remote retry' => [ 'retry', $remote ],
+	'remote without retry' => [ 'no retry', $remote ]);
+sub call { my ($way, $name) = @_; return answer($node, $ways{$way}[1]->($name // $way)); }
+
+my $not_lost = qr/55000: tick .* is not recorded as missed or given up\nDETAIL: /;
+foreach my $way (sort keys %ways)
+{
+	neglected_job($way, $ways{$way}[0]);
+	call($way);
+	is(job($node, $way, 'missed_at IS NOT NULL, given_up_at, lost_ticks, reopened_tick'), 't||2|', "$way: two ticks were missed");
+	is(reopen($way, $t1) . reopen($way, $t1), '', "$way: one is reopened, twice");
+	is(job($node, $way, 'state, reopened_tick'), "idle|$t1", "$way: zk_jobs shows it");
+	like(reopen($way, $t0), qr/55000: job "$way" has a reopened tick already/, "$way: the other must wait");
+	call($way) foreach 1, 2;
+	is(entries($way), "$t2, $t1", "$way: it runs once");
+	is(job($node, $way, 'state, last_tick, next_tick, lost_ticks, reopened_tick'), "idle|$t2|$t3|1|", "$way: the last tick stays");
+	like(reopen($way, $_), qr/$not_lost It is done/, "$way: a tick that is done is refused") foreach $t1, $t2;
+	reopen($way, $t0);
+	call($way);
+	is(runs($node, $way, 'tick, outcome'), "$t0|done\n$t1|done\n$t2|done", "$way: the history has no gap left");
+	is(job($node, $way, 'missed_at, lost_ticks, last_error') . finding($way), '|0|', "$way: nor have zk_jobs and zk_check()");
+}
+
+# A tick that max_attempts gives up. The job "passed" has run a later tick since, and the job "last" has not.
+foreach my $way ('retry', 'target', 'remote target', 'remote retry')
+{
+	foreach my $case ([ "$way passed", $t1, "$t0, $t2, $t1" ], [ "$way last", $t2, "$t0, $t1, $t2" ])
+	{
+		my ($name, $tick, $order) = @$case;
+		sql($node, schedule_hourly($name, "mode => '$ways{$way}[0]'", q{max_delay => '1 day'}));
+		sql($node, "SELECT zk_job_set_retry('$name', max_attempts => 2)");
+		sql($ledger, "INSERT INTO broken VALUES ('$name', '$tick')");
+		call($way, $name) foreach 1 .. 3;
+		is(job($node, $name, 'missed_at, given_up_at IS NOT NULL, lost_ticks'), '|t|1', "$name: a tick is given up");
+		like(finding($name), qr/^warning\|At .*, a tick was given up/m, "$name: zk_check() reports it");
+		is(sql($node, "SELECT tick, error FROM zk_job_runs() WHERE name = '$name' AND outcome = 'missed'"),
+			"$tick|the tick was given up", "$name: and so does the list of all jobs");
+		reopen($name, $tick);
+		like(call($way, $name), qr/division by zero/, "$name: the reopened tick fails") foreach 1, 2;
+		is(job($node, $name, 'state, lost_ticks, reopened_tick'), 'failing|1|', "$name: and is given up again");
+		sql($ledger, "DELETE FROM broken WHERE job = '$name'");
+		reopen($name, $tick);
+		like(call($way, $name), qr/^done\|\Q$tick\E$/m, "$name: after the repair it is done");
+		call($way, $name);
+		is(entries($name), $order, "$name: each tick has run once");
+		is(job($node, $name, 'state, last_tick, given_up_at, lost_ticks') . finding($name), "idle|$t2||0", "$name: the job is healthy");
+	}
+}
+
+# The coordinator does not learn of the commit. The record is put back as it was during the attempt.
+my ($gate, $caller) = (ZkTest::Session->new($ledger), ZkTest::Session->new($node));
+foreach my $way ('target', 'remote target', 'remote retry', 'no retry')
+{
+	my $name = "$way unreported";
+	neglected_job($name, $ways{$way}[0]);
+	call($way, $name);
+	reopen($name, $t1);
+	$gate->query('SELECT pg_advisory_lock(1)');
+	$caller->send($ways{$way}[1]->($name));
+	wait_for_waiter($ledger) or die 'the attempt does not wait';
+	my $during = $zk->get(record_path($name));
+	is(job($node, $name, 'state, running_tick'), "running|$t1", "$name: the attempt runs");
+	$gate->query('SELECT pg_advisory_unlock(1)');
+	$caller->wait;
+	$zk->set(record_path($name), $during);
+	call($way, $name);
+	is(entries($name), "$t2, $t1", "$name: the work is not repeated");
+	is(job($node, $name, 'lost_ticks, reopened_tick'), '1|', "$name: and the tick is no longer lost");
+}
+$_->quit foreach $gate, $caller;
+
+# One call runs the open tick, and then the reopened one.
+foreach my $way ('retry', 'target', 'remote target')
+{
+	my $name = "$way both";
+	neglected_job($name, $ways{$way}[0]);
+	call($way, $name);
+	reopen($name, $t0);
+	my $added = sql($node, "SELECT zk_job_add_tick('$name')");
+	call($way, $name);
+	is(entries($name), "$t2, $added, $t0", "$name: the open tick comes first");
+}
+
+my %block = named_blocks('doc/job-rules.md');
+neglected_job('billing/nightly', 'retry');
+call('retry', 'billing/nightly');
+like(sql($node, $block{'lost-ticks'}), qr{^billing/nightly\|\Q$t0\E\|2 ticks were missed$}m, "the manual's query lists a gap");
+sql($node, $block{reopen} =~ s/'2026[^']*'/'$t0'/r);
+like(call('retry', 'billing/nightly'), qr/^done\|\Q$t0/, 'and its request runs the tick');
+
+neglected_job('other', 'retry');
+like(reopen('other', $t0), qr/$not_lost No call has passed it yet/, 'a tick that no call has passed');
+like(reopen('other', $t2), qr/$not_lost It is still open/, 'an open tick');
+call('retry', 'other');
+like(reopen('other', $t3), qr/$not_lost It is in the future/, 'a future tick');
+like(reopen('other', tick(0.5)), qr/$not_lost It is no tick of the schedule "1 hour"/, 'a time between two ticks');
+like(reopen('other', $_), qr/22023: tick is out of range/, $_) foreach 'infinity', '-infinity';
+like(answer($node, q{SELECT zk_job_reopen('other', NULL)}), qr/22004/, 'a null');
+like(reopen('unknown', $t0), qr/42704/, 'a job without a record');
+sql($node, q{SELECT zk_job_pause('other')});
+like(reopen('other', $t0), qr/NOTICE: .* is paused/, 'a paused job takes the request');
+like(call('retry', 'other'), qr/^paused/, 'and does not run it');
+like(answer($node, q{SELECT zk_job_skip('other', now())}), qr/gives up its reopened tick \Q$t0/, 'a skip withdraws it');
+reopen('other', $t0);
+like(answer($node, q{SELECT zk_job_schedule('other', '2 hours', first_at => now())}), qr/gives up its reopened tick/, 'and so does a new schedule');
+like(reopen('other', $t0), qr/55000: .* its work may be done/, 'whose old gaps cannot be reopened');
+
+sql($node, q{CREATE ROLE watcher; CREATE ROLE operator; SELECT zk_grant('watcher', 'monitor'), zk_grant('operator', 'operate')});
+like(answer($node, "SET ROLE watcher; SELECT count(*) > 9 FROM zk_job_runs(); SELECT zk_job_reopen('retry both', '$t1')"),
+	qr/42501: permission denied for function zk_job_reopen.*^t$/ms, 'the level monitor lists the gaps, and cannot reopen one');
+is(answer($node, "SET ROLE operator; SELECT zk_job_reopen('retry both', '$t1')"), '', 'the level operate can');
+
+# A record of more than 1,024 bytes does not fit into a listing.
+change_record('retry both', sub { my ($record) = @_; @$record{qw(error caller ev2)} = ('x' x 400, 'c' x 120, 'z ' x 250) });
+is(job($node, 'retry both', 'reopened_tick, length(last_caller)'), "$t1|120", 'zk_jobs shows a long record');
+
+$_->stop foreach $node, $ledger;
+done_testing();
