@@ -30,7 +30,8 @@ typedef struct Options
 
 /*
  * Returns the options. Exits after --help and --version, after a usage error,
- * and if the command cannot be found or is not executable.
+ * and if the command cannot be found or is not executable. Overwrites the
+ * arguments that can have a password.
  */
 extern Options options_parse(int argc, char **argv);
 

@@ -5,7 +5,7 @@
 use strict;
 use warnings;
 
-use PostgreSQL::Test::Utils qw(slurp_file);
+use PostgreSQL::Test::Utils qw(append_to_file slurp_file);
 use Test::More;
 use ZkRun;
 use ZkTest;
@@ -44,6 +44,32 @@ is(outcome('-d', "$_://$rest"), '0 ', "the scheme $_ works") foreach qw(postgres
 is(outcome('-d', 'dbname=postgres password=a://b'), '0 ', 'a password can look like a URL');
 is(outcome('-d', 'dbname=odd://name'), '0 ', 'and so can a database in a connection string');
 is(outcome({ env => { PGDATABASE => "ecto://$rest" } }, qw(-d postgres)), '0 ', 'an unused variable does not matter');
+
+# The command prints the command lines of its ancestors. Its own has none of the arguments of env.
+my $ancestors = <<'END';
+pid=$PPID
+while grep -q ^zklock- /proc/$pid/comm; do
+	tr '\0' ' ' < /proc/$pid/cmdline; echo
+	pid=$(cut -d ' ' -f 4 /proc/$pid/stat)
+done
+echo "got $WORD"
+END
+my $script = PostgreSQL::Test::Utils::tempdir() . '/ancestors';
+append_to_file($script, $ancestors);
+my @command = ('backup', 'env', 'WORD=sesame', 'sh', $script);
+my %hidden = (
+	'a URL' => [ '-d', "postgresql://$rest", @command ],
+	'a parameter of a URL' => [ '--dbname=postgresql:///postgres?password=sesame', @command ],
+	'a connection string' => [ '-dsslpassword=sesame', @command ],
+	'an overridden option' => [ '-d', 'password=sesame', '-d', 'postgres', @command ],
+	'a string for the shell' => [ 'backup', '-c', "WORD=sesame exec sh $script" ]);
+foreach my $what (sort keys %hidden)
+{
+	my $run = ZkRun->start($node, qw(-q -g 2s), @{ $hidden{$what} });
+	is($run->status, 0, "$what is accepted") or diag $run->stderr;
+	like($run->stdout, qr/\A(?:zklock-run (?!.*sesame).* backup .*\n){2}got sesame\n\z/,
+		"$what: ps shows the name and no password, and the command gets its arguments");
+}
 
 $node->stop;
 done_testing();
