@@ -8,11 +8,12 @@ use warnings;
 use Test::More;
 use Time::HiRes qw(time);
 use ZkJobs qw(start_ledger link_ledger wait_for_waiter);
+use ZkRun;
 use ZkSchedules qw(job_server tick schedule_hourly run_due);
 use ZkTest;
 
 my $zk = coordinator(tick => 2000)->start;
-my $node = job_server('a', $zk);
+my $node = job_server('a', $zk, conf => "max_connections = 60\nzklock.session_timeout = 10s");
 my $ledger = start_ledger('');
 link_ledger($node, $ledger);
 sql($node, 'CREATE EXTENSION dblink');
@@ -116,6 +117,28 @@ ok(ever_faster_than(1.5, sub { my $start = time; $caller->query(run_due($name, '
 $gate->query('SELECT pg_advisory_unlock(1)');
 $rival->wait;
 
-$_->quit foreach $caller, $rival, $writer, $next_writer, $gate;
+# Each of these queues advances for 12 s, which is longer than zklock-run waits for a silent server.
+my %long = map { $_ => new_job() } qw(call run limited);
+my @writers;
+foreach my $name (values %long)
+{
+	$writer->query("SELECT zk_lock_acquire('$name')");
+	foreach (1 .. 15)
+	{
+		push @writers, ZkTest::Session->new($node);
+		$writers[-1]->send("SELECT zk_xact_lock_acquire('$name'), pg_sleep(0.8)");
+	}
+	poll_until(sub { queued($name) == 16 }) or die 'the writers do not queue';
+}
+$writer->query('SELECT zk_lock_release_all()');
+$caller->send(run_due($long{call}, 'SELECT'));
+my $run = ZkRun->start($node, qw(--quiet --grace 2s --job), $long{run}, qw(echo ran));
+is($rival->query(q{SET zklock.acquire_timeout = '300ms';} . run_due($long{limited}, 'SELECT')), 'busy|',
+	'zklock.acquire_timeout limits the wait');
+like($caller->wait, qr/NOTICE:  55P03: .* is waiting behind other holders.*^done\|/ms,
+	'a call keeps its place while the queue advances');
+is($run->status . ' ' . $run->stdout . $run->stderr, "0 ran\n", 'so does zklock-run');
+
+$_->quit foreach @writers, $caller, $rival, $writer, $next_writer, $gate;
 $_->stop foreach $node, $ledger;
 done_testing();
