@@ -31,7 +31,7 @@ CREATE EXTENSION dblink;
 CREATE TABLE item (id int PRIMARY KEY, card text);
 INSERT INTO item VALUES (1, 'secret (left 4111 rows)'), (2, '7');
 END
-sql($ledger, 'CREATE TABLE item (id int PRIMARY KEY, card int)');
+sql($ledger, 'CREATE TABLE item (id int PRIMARY KEY, card int); CREATE TABLE "a: b" (LIKE item INCLUDING ALL)');
 
 my $count = 0;
 my $due = sub { return run_due(@_) };
@@ -45,12 +45,16 @@ foreach my $case (
 	[ $due, q{ALTER ROLE app PASSWORD 'secret}, '42601: syntax error' ],
 	[ $due, q{DO $$ BEGIN EXECUTE 'ALTER ROLE app PASSWORD secret'; END $$}, '42601: syntax error' ],
 	[ $due, q{DO $$ BEGIN RAISE SQLSTATE '22999' USING MESSAGE = 'secret'; END $$}, '22999: data exception' ],
+	[ $due, q{DO $$ BEGIN RAISE SQLSTATE '22999' USING MESSAGE = 'source table secret: (left 4111 rows)'; END $$},
+		'22999: data exception' ],
 	[ $in_target, 'TABLE ledger.card', '22P02: invalid input syntax' ],
 	[ $in_target, 'TABLE ledger.foreign_card', '22P02: invalid input syntax' ],
 	[ $remote, 'TABLE card', '22P02: invalid input syntax' ],
 	[ $remote, q{ALTER ROLE app PASSWORD secret}, '42601: syntax error' ],
 	[ $due, q{CALL zk_batch_move('item', 'true', NULL, 'ledger')},
-		'22P02: destination table "item" on server "ledger": invalid input syntax (left 1 row)' ])
+		'22P02: destination table "item" on server "ledger": invalid input syntax (left 1 row)' ],
+	[ $due, q{CALL zk_batch_copy('item', 'true', NULL, 'ledger', '"a: b"')},
+		'22P02: destination table "a: b" on server "ledger": invalid input syntax (left 1 row)' ])
 {
 	my ($call, $command, $expected) = @$case;
 	my $name = 'job' . ++$count;
@@ -72,6 +76,14 @@ END
 sql($node, schedule_hourly('by key'));
 like(answer($node, run_due('by key', q{INSERT INTO customer VALUES ('secret')})), qr{ZK004: [^\n]*customer/secret}, 'the caller gets the key of a guard');
 is(job($node, 'by key', 'last_error'), 'a: ZK004: no fencing token for "customer/..."', 'last_error has only its prefix');
+
+# The table of a failed batch does not get into a later error of its backend.
+my $session = ZkTest::Session->new($node);
+$session->query(schedule_hourly($_)) foreach qw(batch later);
+like($session->query(run_due('batch', q{CALL zk_batch_move('item', 'true', NULL, 'ledger')})), qr/22P02: destination/, 'a batch fails');
+$session->query(run_due('later', q{SELECT 'secret'::int}));
+is(job($node, 'later', 'last_error'), 'a: 22P02: invalid input syntax for type ...: "..."', 'a later error names no table');
+$session->quit;
 
 sql($node, schedule_hourly('other'));
 answer($node, run_due('other', 'TABLE absent'));
