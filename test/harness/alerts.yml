@@ -97,6 +97,26 @@ tests:
           - {labels: '{alertname="ZklockJobMissedTicks"}', value: 1}
           - {labels: '{alertname="ZklockTickInFuture"}', value: 1}
 
+  # Each job has one event at 10m. The ticks of "missed" are done at 30m, and "behind" has another error at 40m.
+  - name: each event of lost work has its alert, which ends with the event
+    interval: 1m
+    input_series:
+      - {series: 'zklock_job_info{name="missed", state="idle"}', values: '1x90'}
+      - {series: 'zklock_job_missed{name="missed", state="idle"}', values: '0x9 1x19 0x60'}
+      - {series: 'zklock_job_missed{name="given up", state="idle"}', values: '0x9 1x80'}
+      - {series: 'zklock_job_error_age_seconds{name="behind"}', values: '_x10 0+60x29 0+60x50'}
+      - {series: 'zklock_job_error_target_behind{name="behind"}', values: '_x10 1x59 0x20'}
+      - {series: 'zklock_job_error_age_seconds{name="caught"}', values: '_x10 0+60x80'}
+      - {series: 'zklock_job_error_work_missing{name="caught"}', values: '_x10 1x59 0x20'}
+    promql_expr_test:
+      - expr: sum by (alertname, name) (count_over_time(ALERTS{alertstate="firing"}[90m]))
+        eval_time: 90m
+        exp_samples:
+          - {labels: '{alertname="ZklockJobMissedTicks", name="missed"}', value: 20}
+          - {labels: '{alertname="ZklockJobMissedTicks", name="given up"}', value: 81}
+          - {labels: '{alertname="ZklockJobTargetBehind", name="behind"}', value: 60}
+          - {labels: '{alertname="ZklockJobWorkMissing", name="caught"}', value: 60}
+
   - name: an expiry, and later other trouble
     interval: 1m
     input_series:

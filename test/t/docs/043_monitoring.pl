@@ -52,7 +52,7 @@ my %block;
 $block{$1} = $2 while $text =~ /^```sql ([\w-]+)\n(.*?)^```$/msg;
 my (undef, @more) = split /\n\n/, slurp_file("$doc/examples/monitoring.sql");
 $block{$_} = shift @more foreach qw(long-holders idle-holders rates budgets target-jobs);
-is(keys(%block) + @more, 9, 'the queries of doc/monitoring.md and monitoring.sql');
+is(keys(%block) + @more, 11, 'the queries of doc/monitoring.md and monitoring.sql');
 my %expected = (
 	check => qr/\Ajob "backup"\|error\|The job is failing: a: disk full\|.*^session\|ok\|/ms,
 	health => qr/^b\|connected\|127\.0\.0\.1:\d+\|00:00:0[1-9]/,
@@ -78,7 +78,7 @@ while (my ($name, $query, $metrics) = splice @queries, 0, 3)
 	my @columns = $metrics =~ /^    - (\w+): \{usage: (?:LABEL|GAUGE|COUNTER), /mg;
 	my $answer = run("SELECT string_agg(key, ' ') FROM (SELECT * FROM ($query) q LIMIT 1) q, json_each(row_to_json(q))");
 	is($answer, "@columns", "postgres_exporter: $name has the columns that it names");
-	is(run($query), 'backup|failing|1|0', 'postgres_exporter: the state of each stored job') if $name eq 'zklock_job';
+	is(run($query), 'backup|failing|1|0|0', 'postgres_exporter: the state of each stored job') if $name eq 'zklock_job';
 	like(run($query), qr/\Abackup\|failed\|[\d.]+\|[\d.]+\|\|0\z/, 'postgres_exporter: its latest attempt')
 	  if $name eq 'zklock_job_run';
 	# an alert on a series that is absent never fires

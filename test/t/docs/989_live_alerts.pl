@@ -1,6 +1,7 @@
 # A real Prometheus scrapes real exporters with the files of doc/examples. It reports a dead server, and a job that
 # has stopped at its deadline three times in a row. A remark in the history raises no alert, and neither does a single
 # failure that a retry can repair. An outage of the coordinator raises its own alert, and ends none of a job.
+# Each kind of lost work raises its alert, whatever last_error says. The exporter's file of 1.15 still works.
 #
 # Either coordinator will do.
 
@@ -9,13 +10,15 @@ use warnings;
 
 use HTTP::Tiny;
 use IPC::Run ();
-use JSON::PP qw(decode_json);
+use JSON::PP qw(decode_json encode_json);
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes qw(time);
 use ZkAlerts qw(program);
-use ZkSchedules qw(schedule_hourly run_due answer);
+use ZkJobs qw(start_ledger link_ledger);
+use ZkManual qw(named_blocks);
+use ZkSchedules qw(tick schedule_hourly run_due answer record_path);
 use ZkTest;
 
 foreach my $name (qw(prometheus prometheus-postgres-exporter))
@@ -25,7 +28,7 @@ foreach my $name (qw(prometheus prometheus-postgres-exporter))
 
 my $zk = coordinator(tick => 2000)->start;
 my %node = map { ($_ => zk_server($_, $zk, conf => 'zklock.session_timeout = 20s')) } qw(a b);
-my %address = map { ($_ => '127.0.0.1:' . PostgreSQL::Test::Cluster::get_free_port()) } qw(a b target monitor);
+my %address = map { ($_ => '127.0.0.1:' . PostgreSQL::Test::Cluster::get_free_port()) } qw(a b target monitor old);
 my $directory = PostgreSQL::Test::Utils::tempdir();
 my %process;
 END { local $? = $?; $_->kill_kill foreach values %process; }
@@ -60,12 +63,12 @@ sub start
 	return;
 }
 
-# Starts an exporter for a server, with a file of queries from doc/examples.
+# Starts an exporter for a server, with a file of queries.
 sub start_exporter
 {
 	my ($name, $node, $queries, @options) = @_;
 	local $ENV{DATA_SOURCE_NAME} = $node->connstr('postgres') . ' user=prometheus sslmode=disable';
-	start($name, 'prometheus-postgres-exporter', "--extend.query-path=doc/examples/$queries.yml", @options);
+	start($name, 'prometheus-postgres-exporter', "--extend.query-path=$queries.yml", @options);
 	return;
 }
 
@@ -108,9 +111,9 @@ sql($node{b}, 'CREATE DATABASE shop');
 sql($node{b}, 'CREATE EXTENSION zklock', 'shop');
 sql($node{b}, q{SELECT zk_fence_once_reset('send', now())}, $_) foreach qw(postgres shop);
 sql($_, 'CREATE ROLE prometheus LOGIN IN ROLE pg_monitor') foreach values %node;
-start_exporter('a', $node{a}, 'postgres_exporter');
-start_exporter('b', $node{b}, 'postgres_exporter', '--auto-discover-databases');
-start_exporter('target', $node{b}, 'postgres_exporter_target', '--auto-discover-databases');
+start_exporter('a', $node{a}, 'doc/examples/postgres_exporter');
+start_exporter('b', $node{b}, 'doc/examples/postgres_exporter', '--auto-discover-databases');
+start_exporter('target', $node{b}, 'doc/examples/postgres_exporter_target', '--auto-discover-databases');
 
 # Alerts that wait for one or five minutes do not wait here.
 append_to_file("$directory/rules.yml", slurp_file('doc/examples/prometheus-rules.yml') =~ s/for: [15]m/for: 0s/gr);
@@ -185,5 +188,60 @@ wait_for_lease($node{a});
 sql($node{a}, q{SELECT zk_job_skip('twice', now())});
 becomes($firing, "$failing, $stopped" =~ s/ZklockJobFailing twice 1, //r, 'afterwards, the alerts follow the jobs again');
 
-$_->stop foreach values %node;
+# Four jobs lose work, each in another way.
+my $ledger = start_ledger('');
+link_ledger($node{a}, $ledger);
+my $in_target = q{target => 'ledger.zk_fence_remote'};
+my $long_error = q{DO $$ BEGIN RAISE '%', repeat('x', 700); END $$};
+my $open = q{max_delay => '1 day'};
+
+sql($node{a}, schedule_hourly('missed', $open));
+my $stored = decode_json($zk->get(record_path('missed')));
+delete $stored->{max_delay};
+$zk->set(record_path('missed'), encode_json($stored));
+answer($node{a}, run_due('missed', 'SELECT'));
+
+sql($node{a}, schedule_hourly('given_up', $open) . q{; SELECT zk_job_set_retry('given_up', NULL, 1)});
+answer($node{a}, run_due('given_up', $_)) foreach $long_error, 'SELECT';
+
+sql($node{a}, schedule_hourly('lacking', $open, q{mode => 'target'}));
+answer($node{a}, run_due('lacking', 'SELECT', $in_target));
+sql($ledger, q{UPDATE zk_fence SET tick = tick - interval '1 hour'});
+answer($node{a}, run_due('lacking', 'SELECT', $in_target));
+
+sql($node{a}, schedule_hourly('caught'));
+answer($node{a}, run_due('caught', q{DO $$ BEGIN PERFORM zk_fence_require('other'); EXCEPTION WHEN OTHERS THEN END $$}));
+
+$firing = 'count by (alertname, name) (ALERTS{alertstate="firing", name=~"missed|given_up|lacking|caught",
+	alertname=~"ZklockJob(MissedTicks|TargetBehind|WorkMissing)"})';
+my $lost = 'ZklockJobMissedTicks given_up 1, ZklockJobMissedTicks missed 1, ZklockJobTargetBehind lacking 1, '
+  . 'ZklockJobWorkMissing caught 1';
+becomes($firing, $lost, 'each kind of lost work raises its alert');
+
+start_exporter('old', $node{a}, 'test/released/postgres_exporter-1.15');
+my $old;
+poll_until(sub { ($old = $client->get("http://$address{old}/metrics"))->{success} });
+like($old->{content}, qr/^zklock_job_$_->[0]\{name="$_->[1]".*\} 1$/m, "the file of 1.15 reports $_->[0]")
+  foreach [qw(missed missed)], [qw(error_target_behind lacking)], [qw(error_work_missing caught)];
+
+foreach my $job (qw(missed given_up lacking caught))
+{
+	sql($node{a}, "SELECT zk_job_set_retry('$job', NULL), zk_job_add_tick('$job')");
+	answer($node{a}, run_due($job, $long_error, $job eq 'lacking' ? $in_target : ())) foreach 1, 2;
+}
+becomes('count(zklock_job_info{state="failing", name=~"missed|given_up|lacking|caught"})', 4,
+	'the jobs then fail twice, with an error of 700 bytes');
+my $evaluated = time + 2;
+poll_until(sub { time > $evaluated });
+is(series($firing), $lost, 'that ends none of those alerts');
+
+my %block = named_blocks('doc/monitoring.md');
+like(sql($node{a}, $block{'lost-work'}), qr/^$_\|/m, "the manual's query lists $_") foreach qw(missed given_up lacking caught);
+like(sql($node{a}, $block{'lost-ticks'}), qr/^$_\|/m, "its other query has the tick of $_") foreach qw(missed given_up);
+
+sql($node{a}, "SELECT zk_job_reopen('given_up', '" . tick(0) . "')");
+answer($node{a}, run_due('given_up', 'SELECT'));
+becomes($firing, $lost =~ s/ZklockJobMissedTicks given_up 1, //r, 'the alert ends when the reopened tick is done');
+
+$_->stop foreach $ledger, values %node;
 done_testing();
