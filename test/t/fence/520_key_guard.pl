@@ -121,6 +121,11 @@ sub test_writes
 		}
 	}
 
+	set_up($table, $guard, $whole);
+	like(attempt($insert), qr/^HINT: .*zk_fence_check.* migration.* LOCK TABLE.*"Changing many keys"/m,
+		"$side: the hint names the recipe for migrations");
+	like(attempt('TRUNCATE orders'), qr/^HINT: (?!.*migration)/m, "$side: that of another guard does not");
+
 	set_up($table, $guard, <<'END');
 CREATE TABLE inbox (token bigint);
 CREATE TRIGGER guard BEFORE INSERT ON inbox FOR EACH ROW EXECUTE FUNCTION zk_fence_guard('tenant/1', 'token');
