@@ -31,6 +31,9 @@ extern void zkl_format_now(char *buf, size_t size);
 /* Appends libpq's reason for a failed connection, in one line. Omits one that may have a password. */
 extern char *zkl_with_reason(const char *message, const char *reason);
 
+/* In an ereport(): the code and the message of ZK004. The field for a constraint's name gets the resource. */
+extern int	zkl_err_no_token(const char *resource);
+
 /* In an ereport(): what to do when the coordinator denies access. */
 extern int	zkl_errhint_access(void);
 

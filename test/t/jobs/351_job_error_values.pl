@@ -77,6 +77,20 @@ sql($node, schedule_hourly('by key'));
 like(answer($node, run_due('by key', q{INSERT INTO customer VALUES ('secret')})), qr{ZK004: [^\n]*customer/secret}, 'the caller gets the key of a guard');
 is(job($node, 'by key', 'last_error'), 'a: ZK004: no fencing token for "customer/..."', 'last_error has only its prefix');
 
+sql($node, q{CREATE TABLE own (); CREATE TRIGGER guard BEFORE INSERT ON own EXECUTE FUNCTION zk_fence_guard('ledger')});
+sql($ledger, q{CREATE FUNCTION refused() RETURNS void RETURN zk_fence_require('secret'); CREATE VIEW guarded AS SELECT refused()::text});
+sql($node, 'IMPORT FOREIGN SCHEMA public LIMIT TO (guarded) FROM SERVER ledger INTO ledger');
+foreach my $case (
+	[ 'plain', 'INSERT INTO own DEFAULT VALUES', 'ledger' ],
+	[ 'own/name', q{SELECT zk_fence_check('own/name', NULL)}, 'own/name' ],
+	[ 'own/other', q{SELECT zk_fence_check('secret/"own/other"', NULL)}, 'secret/...' ],
+	[ 'relayed', 'TABLE ledger.guarded', '...' ])
+{
+	my ($name, $command, $shown) = @$case;
+	answer($node, schedule_hourly($name) . ';' . run_due($name, $command));
+	is(job($node, $name, 'last_error'), qq{a: ZK004: no fencing token for "$shown"}, "$name: ZK004 names $shown");
+}
+
 # The table of a failed batch does not get into a later error of its backend.
 my $session = ZkTest::Session->new($node);
 $session->query(schedule_hourly($_)) foreach qw(batch later);
