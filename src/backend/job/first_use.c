@@ -11,6 +11,8 @@
  * - The rollback of a savepoint withdraws a tick that was taken after it, together with all later work. The next
  *   use then takes the tick again.
  * - If the command ends without the tick, it is taken then. present.c checks it again at the commit.
+ * - A transaction that is read-only before its first use cannot take the tick, and has no work in the target. The
+ *	 tick then gets a transaction of its own.
  * - The command can catch an error with which taking the tick has failed, and would then skip its work. That error
  *   is therefore raised again at each later use, and at the end.
  *
@@ -22,6 +24,7 @@
 
 #include "access/xact.h"
 #include "catalog/pg_class.h"
+#include "executor/spi.h"
 #include "foreign/foreign.h"
 #include "miscadmin.h"
 #include "storage/lockdefs.h"
@@ -64,7 +67,7 @@ take_tick(void)
 {
 	if (owed.failure != NULL)
 		ReThrowError(owed.failure);
-	if (owed.is_being_taken || zkl_present_has_tick())
+	if (owed.is_being_taken || zkl_present_has_tick() || XactReadOnly)
 		return;
 	owed.is_being_taken = true;
 	PG_TRY();
@@ -105,6 +108,11 @@ zkl_first_use_settle(void)
 {
 	take_tick();
 	zkl_before_foreign_use = NULL;
+	if (XactReadOnly && !zkl_present_has_tick())
+	{
+		SPI_commit();
+		zkl_present_take_tick(&owed.request);
+	}
 	if (!zkl_present_has_tick())
 		zkl_target_raise_missing_tick(owed.request.job, owed.request.tick);
 }
