@@ -77,9 +77,11 @@ extern void zkl_store_peek(ZklStore *store);
 extern bool zkl_store_is_changed(const ZklStore *store);
 
 /* Writes the record if the caller has changed it. Returns false if the stored one has changed meanwhile. */
+[[nodiscard]]
 extern bool zkl_store_write(ZklStore *store);
 
 /* Removes the record, with the same result. */
+[[nodiscard]]
 extern bool zkl_store_remove(ZklStore *store);
 
 /* Raises 55000 if the record is invalid. */
@@ -92,6 +94,7 @@ extern void zkl_store_require_schedule(const ZklStore *store);
  * Does the queue of the job's lock have a contender with this token? An attempt was granted the lock, so
  * it holds it for as long as its contender exists.
  */
+[[nodiscard]]
 extern bool zkl_store_queue_has(const ZklStore *store, int64 token);
 
 #endif							/* ZKL_STORE_H */

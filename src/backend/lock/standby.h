@@ -19,6 +19,7 @@ extern XLogRecPtr zkl_standby_watch(void);
  * Did a commit after that position stop waiting for the synchronous standbys, which still have not
  * confirmed it?
  */
+[[nodiscard]]
 extern bool zkl_standby_lacks_commit(XLogRecPtr since);
 
 /*

@@ -31,6 +31,7 @@ extern void zkl_tick_progress_for_operator(const char *name, TimestampTz *last, 
  * is given up, without counting as over. Returns the palloc'd claim, or NULL if the tick is over.
  * The name of a job that is "scheduled" does not count against the role's limit of new names.
  */
+[[nodiscard]]
 extern ZklTickClaim *zkl_tick_claim_as_holder(const char *name, int64 token, TimestampTz tick, bool retry,
 											  bool scheduled);
 
@@ -38,6 +39,7 @@ extern ZklTickClaim *zkl_tick_claim_as_holder(const char *name, int64 token, Tim
  * Returns the claim of this unfinished tick if it was made with "token", and otherwise NULL. A later holder of the lock
  * can then complete it.
  */
+[[nodiscard]]
 extern ZklTickClaim *zkl_tick_adopt_claim(const char *name, int64 token, TimestampTz tick);
 
 /* Returns a claim for a tick that its caller records elsewhere. Its completion only checks the standbys. */

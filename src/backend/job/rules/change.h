@@ -68,6 +68,7 @@ typedef struct ZklDefinition
 extern void zkl_change_init(ZklChange *change, const char *user, ZklShowInstant show);
 
 /* "record" is the old one with the new settings, of which at least one differs. */
+[[nodiscard]]
 extern ZklChangeError zkl_change_schedule(ZklChange *change, ZklRecord *record, const ZklDefinition *definition);
 
 /* Only sets the verdict. The caller removes the record. */
@@ -80,15 +81,18 @@ extern void zkl_change_skip(ZklChange *change, ZklRecord *record, int64_t up_to)
  * Adds a tick, and sets change->tick and change->added to it. If a tick is open or running already, this
  * sets only change->tick, and the caller must not write the record.
  */
+[[nodiscard]]
 extern ZklChangeError zkl_change_add_tick(ZklChange *change, ZklRecord *record);
 
 /*
  * Reopens a tick, and sets change->tick to it. A request for the tick that is reopened already changes nothing. The
  * caller must not write the record after an error.
  */
+[[nodiscard]]
 extern ZklChangeError zkl_change_reopen(ZklChange *change, ZklRecord *record, int64_t tick);
 
 extern void zkl_change_pause(ZklRecord *record, bool paused);
+[[nodiscard]]
 extern ZklChangeError zkl_change_retry(ZklRecord *record, int64_t delay, int64_t max_attempts);
 
 #endif							/* ZKL_CHANGE_H */
