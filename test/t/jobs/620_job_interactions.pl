@@ -50,7 +50,7 @@ foreach my $mode (qw(retry target))
 	like($s->query(undo($name)), qr/still skips the ticks up to \Q$added\E.*^\Q$failed\E\z/ms, "$mode: an added last tick stays covered behind a skipped one");
 	like($s->query(due($name, $mode)) . job($node_b, $name, 'state'), qr/\Adone\|.*idle\z/, "$mode: the job goes on");
 	is(sql($ledger, "SELECT count(*) FROM work WHERE job = '$name' AND tick IN ('$added', '$failed')"), 2, "$mode: each of the two is done once");
-	is(job($node_b, $name, 'last_error'), 'the tick is done despite its error; a: 22012: division by zero', "$mode: and is no longer called skipped");
+	is(job($node_b, $name, 'last_error, lost_ticks'), 'a: 22012: division by zero|0', "$mode: and is no longer called skipped");
 }
 
 finished_job('unsure', 'target');
