@@ -114,6 +114,14 @@ foreach my $way ('retry', 'target', 'remote target', 'remote retry')
 	}
 }
 
+# The last attempt has committed, and has lost only the reply.
+sql($node, schedule_hourly('unsure') . q{; SELECT zk_job_set_retry('unsure', max_attempts => 1)});
+answer($node, run_due('unsure', 'SELECT 1 / 0'));
+sql($node, "SELECT zk_tick_reset('unsure', '$t2')");
+like(reopen('unsure', $t2), qr/$not_lost It is done/, 'a tick that was given up, but is done, is refused');
+call('retry', 'unsure');
+is(job($node, 'unsure', 'lost_ticks, last_error'), '0|the tick is done despite its error; a: 22012: division by zero', 'and is not lost');
+
 # The coordinator does not learn of the commit. The record is put back as it was during the attempt.
 my ($gate, $caller) = (ZkTest::Session->new($ledger), ZkTest::Session->new($node));
 foreach my $way ('target', 'remote target', 'remote retry', 'no retry')
