@@ -41,7 +41,8 @@ sql($node, q{SELECT zk_job_unschedule('first again'); DELETE FROM saved_jobs WHE
 sql($node, $block{'restore-jobs'});
 is(sql($node, $settings), $before, 'they are restored there');
 
-sql($node, 'ALTER TABLE saved_jobs DROP retry_delay, DROP max_attempts, DROP last_called_at;' . $block{'restore-jobs'});
+my @later = qw(retry_delay max_attempts last_called_at missed_at given_up_at target_behind_at work_missing_at call_failed_at lost_ticks reopened_tick);
+sql($node, 'ALTER TABLE saved_jobs ' . join(', ', map { "DROP $_" } @later) . ';' . $block{'restore-jobs'});
 is(sql($node, $settings), $before =~ s/00:01:30\|4/|/r, 'so is a table that version 1.2 has saved');
 
 sql($node, run_due($_, "INSERT INTO ran VALUES ('$_', \$1)")) foreach qw(half later new paused skipped);
