@@ -31,9 +31,10 @@ my ($t0, $t1, $t2, $t3) = map { tick($_) } 0 .. 3;
 sub change_record
 {
 	my ($name, $change) = @_;
-	my $record = decode_json($zk->get(record_path($name)));
+	my $path = record_path($name =~ s{/}{%2F}gr);
+	my $record = decode_json($zk->get($path));
 	$change->($record);
-	$zk->set(record_path($name), encode_json($record));
+	$zk->set($path, encode_json($record));
 	return;
 }
 
