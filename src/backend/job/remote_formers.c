@@ -32,7 +32,8 @@
 #define IS_FORMER		"(" BADGE_TOKEN " < {token} AND " IS_RUNNING ")"
 
 /* The state is null if the role may not see it. */
-#define MAY_RUN_COMMAND	"(coalesce(state, 'disabled') = 'disabled' OR (" BADGE_TOKEN " IS NOT NULL AND " IS_RUNNING "))"
+#define IS_HIDDEN		"coalesce(state, 'disabled') = 'disabled'"
+#define RUNS_JOB		"(" BADGE_TOKEN " IS NOT NULL AND " IS_RUNNING ")"
 
 #define MAY_SIGNAL \
 	"((pg_has_role(usesysid, 'USAGE') OR pg_has_role('pg_signal_backend', 'USAGE')) " \
@@ -142,11 +143,13 @@ zkl_remote_end_formers(ZklRemote *remote)
 		(void) await_end(remote, fill_condition(remote, IS_FORMER " AND " MAY_SIGNAL));
 }
 
+/* The role tells a hidden process from a later one with its ID. */
 void
 zkl_remote_await_process(ZklRemote *remote, int64 process, int64 login)
 {
-	ZklRows    *left = await_end(remote, psprintf("pid = " INT64_FORMAT " AND usesysid::int8 = " INT64_FORMAT " AND %s",
-												  process, login, fill_condition(remote, MAY_RUN_COMMAND)));
+	char	   *hidden = psprintf("(" IS_HIDDEN " AND usesysid::int8 = " INT64_FORMAT ")", login);
+	ZklRows    *left = await_end(remote, psprintf("pid = " INT64_FORMAT " AND (%s OR %s)", process, hidden,
+												  fill_condition(remote, RUNS_JOB)));
 
 	if (left->nrows > 0)
 		ereport(ERROR,
