@@ -46,7 +46,7 @@ END
 }
 my $monitor = join "\n", 'PUBLIC zk_fence_outdated SELECT',
   ($node->pg_version >= 14 ? map { "pg_database_owner $_ SELECT" } qw(zk_fence zk_fence_writer) : ()), 'pg_monitor zk_fence_remote SELECT';
-my $level = join "\n", (map { "billing zk_fence_$_" } map({ "$_ EXECUTE" } qw(check guard once once_last require)), 'remote INSERT', 'remote SELECT', 'remote.token INSERT'), $monitor;
+my $level = join "\n", (map { "billing zk_fence_$_" } map({ "$_ EXECUTE" } qw(check guard job once once_last require)), 'remote INSERT', 'remote SELECT', 'remote.token INSERT'), $monitor;
 sub lines { my ($text) = @_; return [ sort split /\n/, $text ]; }
 
 my $guarded = <<'END';
