@@ -14,6 +14,7 @@
 #include "utils/builtins.h"
 
 #include "backend/badge.h"
+#include "shared/shmem.h"
 
 #define OPEN			"/* "
 #define CLOSE			" */"
@@ -35,6 +36,15 @@ zkl_badge_key(const char *name, char key[ZKL_BADGE_KEY_SIZE])
 		elog(ERROR, "could not compute the key of a job: %s", pg_cryptohash_error(hash));
 	pg_cryptohash_free(hash);
 	key[hex_encode((const char *) digest, ZKL_BADGE_KEY_SIZE / 2, key)] = '\0';
+}
+
+char *
+zkl_reopened_resource(const char *name, TimestampTz tick)
+{
+	char		key[ZKL_BADGE_KEY_SIZE];
+
+	zkl_badge_key(name, key);
+	return psprintf("zklock-reopened/%s/" INT64_FORMAT, key, tick + ZKL_EPOCHS_APART);
 }
 
 char *

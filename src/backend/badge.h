@@ -14,11 +14,16 @@
 #ifndef ZKL_BADGE_H
 #define ZKL_BADGE_H
 
+#include "datatype/timestamp.h"
+
 /* A key stands for a job's name, so that a badge fits into the lowest track_activity_query_size. */
 #define ZKL_BADGE_KEY_SIZE	33
 
 /* Computes the key of a name that is in UTF-8. */
 extern void zkl_badge_key(const char *name, char key[ZKL_BADGE_KEY_SIZE]);
+
+/* Returns the resource whose tick shows that a reopened tick of this name is done. */
+extern char *zkl_reopened_resource(const char *name, TimestampTz tick);
 
 /* Returns a badge. One that "announces" says that its connection is about to run another statement of the attempt. */
 extern char *zkl_badge_text(const char *key, int64 token, bool announces);

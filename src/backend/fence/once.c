@@ -25,6 +25,7 @@
 #include "utils/timestamp.h"
 
 #include "backend/args.h"
+#include "backend/badge.h"
 #include "backend/fence/fence.h"
 #include "backend/fence/mark.h"
 #include "backend/functions.h"
@@ -54,6 +55,45 @@ warn_if_unfinished(const char *resource, TimestampTz tick)
 				 errhint("If the job commits in chunks, check its results, and record its progress in each chunk instead.")));
 }
 
+/* Returns the hold of this backend's attempt at a reopened tick, or NULL. */
+static const ZklHold *
+find_reopened(TimestampTz tick, int64 token)
+{
+	for (const ZklHold *hold = zkl_holds; hold < zkl_holds + zkl_nholds; hold++)
+	{
+		if (hold->is_reopened && hold->job_tick == tick && zkl_hold_has_token(hold, token))
+			return hold;
+	}
+	return NULL;
+}
+
+/*
+ * Records a reopened tick under a resource of its own, because a later tick can hide it. Returns false if it is there.
+ * The work of a tick that was given up may have committed, so an operator must first say that it has not.
+ */
+static bool
+advance_reopened(Oid function, const char *resource, const ZklHold *hold, bool has_no_old_work)
+{
+	TimestampTz tick = hold->job_tick;
+	int64		token = hold->token;
+	char	   *own = zkl_reopened_resource(zkl_name_as_utf8(resource), tick);
+	TimestampTz recorded;
+
+	if (!has_no_old_work && !zkl_mark_read_tick(function, own, &recorded))
+	{
+		const char *shown = pstrdup(timestamptz_to_str(tick));
+
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("zk_fence_once cannot tell whether the reopened tick %s of \"%s\" is done", shown, resource),
+				 errdetail("An attempt at that tick has started before, and a later tick is recorded."),
+				 errhint("If its work is missing, run SELECT zk_fence_once_reset('%s', 'epoch') in this database. "
+						 "If it is there, specify '%s' instead of 'epoch'. Then call the job again.", own, shown)));
+	}
+	zkl_fence_present(function, own, token);
+	return zkl_mark_advance_tick(function, own, token, tick);
+}
+
 /* zk_fence_once(resource text, tick timestamptz, token bigint) returns boolean */
 Datum
 zkl_fence_once(PG_FUNCTION_ARGS)
@@ -61,6 +101,9 @@ zkl_fence_once(PG_FUNCTION_ARGS)
 	char	   *resource = zkl_resource_argument(fcinfo);
 	Oid			function = fcinfo->flinfo->fn_oid;
 	TimestampTz tick = zkl_tick_argument(fcinfo, 1);
+	const ZklHold *reopened;
+	TimestampTz last;
+	bool		is_new;
 	int64		token;
 
 	zkl_refuse_future_tick(resource, tick, GetCurrentTimestamp(), "this server");
@@ -69,7 +112,11 @@ zkl_fence_once(PG_FUNCTION_ARGS)
 	PreventCommandIfParallelMode("zk_fence_once()");
 
 	zkl_fence_present(function, resource, token);
-	if (zkl_mark_advance_tick(function, resource, token, tick))
+	is_new = zkl_mark_advance_tick(function, resource, token, tick);
+	reopened = find_reopened(tick, token);
+	if (reopened != NULL && (is_new || (zkl_mark_read_tick(function, resource, &last) && last > tick)))
+		is_new |= advance_reopened(function, resource, reopened, is_new || reopened->was_missed);
+	if (is_new)
 		PG_RETURN_BOOL(true);
 	warn_if_unfinished(resource, tick);
 	PG_RETURN_BOOL(false);

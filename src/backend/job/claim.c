@@ -65,6 +65,9 @@ make_claim(const ZklAttempt *attempt)
 bool
 zkl_attempt_claim(ZklAttempt *attempt)
 {
+	const ZklGaps *gaps = &attempt->store.record.gaps;
+	ZklHold    *hold;
+
 	attempt->claim = make_claim(attempt);
 
 	/* A new schedule can have taken the claimed tick over. */
@@ -73,7 +76,10 @@ zkl_attempt_claim(ZklAttempt *attempt)
 		zkl_attempt_end(attempt, ZKL_ENDING_VOID, NULL);
 		return false;
 	}
-	zkl_attempt_hold(attempt)->job_tick = attempt->call.plan.tick;
+	hold = zkl_attempt_hold(attempt);
+	hold->job_tick = attempt->call.plan.tick;
+	hold->is_reopened = attempt->call.is_reopened;
+	hold->was_missed = hold->is_reopened && !gaps->list[zkl_gaps_reopened(gaps)].is_given_up;
 	zkl_attempt_warn_of_gap(attempt);
 	return true;
 }

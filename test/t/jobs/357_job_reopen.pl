@@ -115,6 +115,32 @@ foreach my $way ('retry', 'target', 'remote target', 'remote retry')
 	}
 }
 
+# A command that records its tick itself. Its first attempt at the reopened tick fails after the commit.
+sql($node, 'CREATE TABLE once (job text, tick timestamptz)');
+sub once
+{
+	my ($name, $rest) = @_;
+	return answer($node, run_due($name, "INSERT INTO once SELECT '$name', \$1 WHERE zk_fence_once('$name', \$1, zk_fencing_token('$name')); " . ($rest // '')));
+}
+neglected_job('once missed', 'retry');
+once('once missed');
+reopen('once missed', $t1);
+once('once missed', $_) foreach 'COMMIT; SELECT 1 / 0', '';
+is(sql($node, "SELECT count(*) FROM once WHERE tick = '$t1'") . job($node, 'once missed', 'lost_ticks'), 11, 'zk_fence_once accepts a missed tick once');
+foreach my $case ([ 'once missing', '', qr/(SELECT .*) in this database/ ], [ 'once there', 'COMMIT;', qr/(SELECT .*)'epoch'\).* specify ('.*') instead/ ])
+{
+	my ($name, $commit, $remedy) = @$case;
+	sql($node, schedule_hourly($name, q{max_delay => '1 day'}) . "; SELECT zk_job_set_retry('$name', max_attempts => 1)");
+	once($name, "$commit SELECT 1 / (\$1 <> '$t1')::int") foreach 1, 2;
+	sql($node, "SELECT zk_job_set_retry('$name'), zk_job_reopen('$name', '$t1')");
+	my $refusal = once($name);
+	like($refusal, qr/55000: zk_fence_once cannot tell/, "$name: it refuses a tick that was given up");
+	my ($statement, $tick) = $refusal =~ $remedy;
+	answer($node, $statement . (defined $tick ? "$tick)" : ''));
+	once($name);
+	is(sql($node, "SELECT count(*) FROM once WHERE job = '$name'") . job($node, $name, 'lost_ticks'), 30, "$name: after the remedy, each tick is there once");
+}
+
 # The last attempt has committed, and has lost only the reply.
 sql($node, schedule_hourly('unsure') . q{; SELECT zk_job_set_retry('unsure', max_attempts => 1)});
 answer($node, run_due('unsure', 'SELECT 1 / 0'));
