@@ -127,7 +127,7 @@ like(problems($node, 'BEGIN; ALTER TABLE entry ENABLE REPLICA TRIGGER guard'),
 	qr/^table public.entry\|warning\|The guard guard of public.entry fires only for replication/m, 'a guard that ordinary writes pass');
 unlike(problems($node, 'BEGIN; CREATE TABLE heir () INHERITS (entry)'), qr/heir|ERROR/, "a child has its parent's guard");
 unlike(problems($node, 'BEGIN; CREATE TABLE elder (); ALTER TABLE entry INHERIT elder'), qr/elder|ERROR/, 'a write through a parent is checked');
-my $conditional = q{BEGIN; CREATE TRIGGER at_times BEFORE UPDATE ON entry WHEN (random() < 1) EXECUTE FUNCTION zk_fence_guard('nightly');};
+my $conditional = q{BEGIN; CREATE TRIGGER at_times BEFORE UPDATE ON entry WHEN (random() < 1) EXECUTE FUNCTION zk_fence_guard('other');};
 like(problems($node, $conditional . 'CREATE TABLE "old entry" (); ALTER TABLE entry INHERIT "old entry"'),
 	qr/^table public."old entry"\|warning\|A write that names this table does not fire the guard at_times of public.entry/m, 'a table without the guard');
 like(problems($node, $conditional . join '', map { "CREATE TABLE entry$_ (); ALTER TABLE entry INHERIT entry$_;" } 1 .. 12),

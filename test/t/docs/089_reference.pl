@@ -89,7 +89,7 @@ my @levels = qw(transaction job fence monitor operate);
 $node->safe_psql('postgres', qq{CREATE ROLE "level $_"; SELECT zk_grant('level $_', '$_')}) foreach @levels;
 my %lowest = ('' => 'superuser', "@levels" => 'any', 'transaction job' => '`transaction`', 'monitor operate' => '`monitor`');
 my @required = map { my ($name, $granted) = split /\|/, $_, 2; "$name: " . ($lowest{$granted} // "`$granted`") }
-  split /\n/, $node->safe_psql('postgres', qq{SELECT proname, array_to_string(ARRAY(SELECT level FROM unnest(string_to_array('@levels', ' ')) level
+  split /\n/, $node->safe_psql('postgres', qq{SELECT DISTINCT proname, array_to_string(ARRAY(SELECT level FROM unnest(string_to_array('@levels', ' ')) level
 	WHERE has_function_privilege('level ' || level, p.oid, 'EXECUTE')), ' ') FROM pg_proc p WHERE $of_zklock});
 my @listed;
 foreach my $row (table_rows($reference, 'function'))
@@ -115,7 +115,7 @@ my @columns = split /\n/, $node->safe_psql('postgres', q{
 		replace(format_type(a.atttypid, NULL), 'timestamp with time zone', 'timestamptz'), col_description(c.oid, a.attnum))
 	FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0
 	WHERE c.relname ~ '^zk_' AND c.relkind IN ('r', 'v')
-	UNION ALL
+	UNION
 	SELECT format('%s: | `%s` | %s |', p.proname, a.name,
 		replace(format_type(a.type, NULL), 'timestamp with time zone', 'timestamptz'))
 	FROM pg_proc p CROSS JOIN LATERAL unnest(p.proargnames, p.proallargtypes, p.proargmodes) a(name, type, mode)
