@@ -183,6 +183,15 @@ foreach my $way ('retry', 'target', 'remote target')
 	is(entries($name), "$t2, $added, $t0", "$name: the open tick comes first");
 }
 
+sql($node, schedule_hourly('late', q{max_delay => '1 min'}));
+like(reopen('late', $t2), qr/$not_lost .* had closed before the schedule was stored/, 'a tick that the job never had');
+neglected_job('idle', 'retry');
+change_record('idle', sub { my ($record) = @_; $record->{max_delay} = 60_000_000 });
+answer($node, q{SELECT zk_job_add_tick('idle')});
+is(reopen('idle', $t1), '', 'a tick that an added one has passed can be reopened');
+call('retry', 'idle');
+is(runs($node, 'idle', "count(*) FILTER (WHERE outcome = 'done'), max(tick) FILTER (WHERE tick < '$t2' AND outcome = 'done')"), "2|$t1", 'and runs after that');
+
 my %block = named_blocks('doc/job-rules.md');
 neglected_job('billing/nightly', 'retry');
 call('retry', 'billing/nightly');

@@ -43,6 +43,7 @@ my %faults = (
 	  [ 5, 'call.c', 'record->failures > 0 && record->tick == turn.tick;', 'record->failures > 0;' ],
 	'a command that has reached its end runs again' => [ 1, 'ticks.c', 'return ticks->has_unfinished &&', 'return false &&' ],
 	'the end of another command counts' => [ 2, 'ticks.c', ' && ticks->token == token;', ';' ],
+	'an added tick leaves no gap' => [ 2, 'change.c', 'note_passed_ticks(change, record);', '(void) 0;' ],
 	'max_attempts leaves no gap' => [ 2, 'status.c', 'zkl_gaps_add(&record->gaps, &gap);', '(void) 0;' ],
 	'a reopened tick in the target runs again' => [ 10, 'call.c', 'if (call->found_done != ZKL_CALENDAR_NONE)', 'if (false)' ],
 	'a reopened tick without retry runs again' => [ 1, 'call.c', 'if (call->mode == ZKL_JOB_NO_RETRY) zkl_gaps_remove', 'if (false) zkl_gaps_remove' ],
