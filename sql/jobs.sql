@@ -38,6 +38,9 @@ SELECT outcome FROM zk_job_begin('regress/backup', 'host2');
 SELECT zk_job_end('regress/backup');
 SELECT outcome, error FROM zk_job_runs('regress/backup');
 
+-- Only a tick that was missed or given up can be reopened. This job has none.
+SELECT zk_job_reopen('regress/backup', '2024-02-29 02:00');
+
 -- A skip gives up the ticks until a time, and returns the next one.
 SELECT zk_job_skip('regress/backup', now()) > now() AS is_in_future;
 
