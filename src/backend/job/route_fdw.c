@@ -60,8 +60,10 @@ end_reading(ZklRoute *route)
 static ZklTickRequest
 make_request(const ZklRoute *route, int64 token, TimestampTz tick)
 {
-	return (ZklTickRequest) {.target = target_of(route), .user = GetUserId(), .job = route->job, .place = route->place,
+	ZklTickRequest request = {.target = target_of(route), .user = GetUserId(), .job = route->job, .place = route->place,
 	.token = token, .tick = tick};
+
+	return request;
 }
 
 static bool

@@ -92,6 +92,7 @@ extern ZklChangeError zkl_change_add_tick(ZklChange *change, ZklRecord *record);
 extern ZklChangeError zkl_change_reopen(ZklChange *change, ZklRecord *record, int64_t tick);
 
 extern void zkl_change_pause(ZklRecord *record, bool paused);
+
 [[nodiscard]]
 extern ZklChangeError zkl_change_retry(ZklRecord *record, int64_t delay, int64_t max_attempts);
 
