@@ -75,11 +75,11 @@ zkl_fence_job(PG_FUNCTION_ARGS)
 	char		key[ZKL_BADGE_KEY_SIZE];
 	ZklRow		row = {.n = 0};
 
+	zkl_fence_present(function, resource, token);
 	if (strcmp(step, "enter") != 0 && strcmp(step, "begin") != 0 && strcmp(step, "finish") != 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("step must be \"enter\", \"begin\" or \"finish\"")));
-	zkl_fence_present(function, resource, token);
 	zkl_badge_key(zkl_name_as_utf8(resource), key);
 	for (int i = 0; i < lengthof(parts); i++)
 	{

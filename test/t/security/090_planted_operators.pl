@@ -96,7 +96,7 @@ is($node->safe_psql('defaults', $granted), 'none', 'default privileges reach not
 $node->safe_psql('defaults', 'CREATE FUNCTION other() RETURNS int LANGUAGE sql RETURN 1');
 is($node->safe_psql('defaults', q{SELECT has_function_privilege('app', 'other()', 'EXECUTE')}), 't', 'and all else');
 is(trusted('app', $granted), 'none', 'nor where they are for PUBLIC');
-is($node->safe_psql('defaults', q{SELECT count(*) FROM pg_proc WHERE proname LIKE 'zk\_%' AND has_function_privilege('pg_monitor', oid, 'EXECUTE')}), '14', 'pg_monitor has what it is given');
+is($node->safe_psql('defaults', q{SELECT count(*) FROM pg_proc WHERE proname LIKE 'zk\_%' AND has_function_privilege('pg_monitor', oid, 'EXECUTE')}), '15', 'pg_monitor has what it is given');
 is($node->safe_psql('defaults', q{SELECT count(*) FROM pg_class WHERE relname LIKE 'zk\_%' AND relkind IN ('r', 'v') AND has_table_privilege('pg_monitor', oid, 'SELECT')}), '6', 'and no more');
 
 # ---------------------------------------------------------------------

@@ -123,13 +123,14 @@ read_gap(ZklGaps *gaps, const char *letters, const int64_t numbers[NUMBERS])
 {
 	int			kind = find_letter(gap_kinds, letters[0]);
 	int			state = kind >= 0 ? find_letter(gap_states, letters[1]) : -1;
-	ZklGap		gap = {.count = numbers[NUMBER_COUNT], .is_given_up = kind == 1, .state = (ZklGapState) state,
+	ZklGap		gap = {.count = numbers[NUMBER_COUNT], .is_given_up = kind == 1,
 	.failures = numbers[NUMBER_FAILURES], .claim = numbers[NUMBER_CLAIM]};
 
 	if (state < 0 || letters[2] != '\0' || !take_instant(numbers[NUMBER_TIME], &gap.found_at) ||
 		!take_instant(numbers[NUMBER_FIRST], &gap.first) || gap.count < 1 || gap.count > INT32_MAX ||
 		gap.failures < 0 || gap.failures > INT32_MAX || gap.claim < 0)
 		return;
+	gap.state = (ZklGapState) state;
 	if (gap.state != ZKL_GAP_REOPENED || (gap.count == 1 && zkl_gaps_reopened(gaps) < 0))
 		zkl_gaps_add(gaps, &gap);
 }

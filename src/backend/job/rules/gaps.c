@@ -198,19 +198,19 @@ void
 zkl_gaps_drop_replaced(ZklGaps *gaps, int64_t last_tick)
 {
 	int64_t		passed = ZKL_CALENDAR_NONE;
+	int			kept = 0;
 
 	for (int i = 0; i < gaps->n; i++)
 	{
 		if (gaps->list[i].passed_by != 0)
 			passed = gaps->list[i].first;
 	}
-	for (int i = gaps->n - 1; i >= 0; i--)
+	for (const ZklGap *gap = gaps->list; gap < gaps->list + gaps->n; gap++)
 	{
-		const ZklGap *gap = &gaps->list[i];
-
-		if (!gap->is_given_up && gap->state == ZKL_GAP_UNPASSED && (gap->first <= last_tick || gap->first == passed))
-			zkl_gaps_remove(gaps, i);
+		if (gap->is_given_up || gap->state != ZKL_GAP_UNPASSED || (gap->first > last_tick && gap->first != passed))
+			gaps->list[kept++] = *gap;
 	}
+	gaps->n = kept;
 }
 
 void
