@@ -1,4 +1,4 @@
-# ZkArchive - set up the nightly archive of doc/archive.md from its example files.
+# ZkArchive - set up the nightly archive of doc/archive.md from its blocks and its script.
 #
 # pg_cron starts nothing on these servers. call_archive() makes the call that its entry names.
 #
@@ -14,10 +14,13 @@ use IPC::Run ();
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils qw(append_to_file slurp_file);
 use Test::More ();
+use ZkManual qw(named_blocks);
 use ZkTest;
 
-our @EXPORT_OK = qw(require_pg_cron job_server data_server run_file must_run create_tables server_variables
-  set_command archive_call call_archive night);
+our @EXPORT_OK = qw(require_pg_cron job_server data_server edited_script install must_install create_role grant_tables
+  create_tables store_schedule server_variables set_command archive_call call_archive night);
+
+my %block = named_blocks('doc/archive.md');
 
 sub require_pg_cron
 {
@@ -49,53 +52,83 @@ sub data_server
 	return $node;
 }
 
-# Runs a file with psql, and returns what it prints. If psql fails, the first line is "failed". A name without
-# a directory is one of doc/examples. An undefined variable is omitted.
-sub run_file
+# Returns archive.sql with other values for its variables. "steps" is a function that edits $_, the whole text.
+sub edited_script
 {
-	my ($node, $database, $file, %variables) = @_;
-	my @options = map { ('-v', "$_=$variables{$_}") } grep { defined $variables{$_} } sort keys %variables;
-	$file = "doc/examples/$file" unless $file =~ m{/};
-	my $has_succeeded =
-	  IPC::Run::run([ 'psql', '-XAtq', @options, '-f', $file, $node->connstr($database) ], '>&', \my $printed);
+	my (%variables) = @_;
+	local $_ = slurp_file('doc/examples/archive.sql');
+	foreach my $name (grep { /^(?:source|destination)_/ } keys %variables)
+	{
+		s/^\\set $name \K.*/$variables{$name}/m or die "archive.sql has no variable $name";
+	}
+	$variables{steps}->() or die 'the edit does not apply' if $variables{steps};
+	return $_;
+}
+
+# Runs such a script, and returns what it prints. If psql fails, the first line is "failed".
+sub install
+{
+	my ($node, %variables) = @_;
+	my @psql = (qw(psql -XAtq -f -), $node->connstr($variables{database} // 'postgres'));
+	local $ENV{ARCHIVER_PASSWORD} = $variables{password};
+	delete $ENV{ARCHIVER_PASSWORD} unless defined $variables{password};
+	my $has_succeeded = IPC::Run::run(\@psql, '<', \edited_script(%variables), '>&', \my $printed);
 	return $has_succeeded ? $printed : "failed\n$printed";
 }
 
-sub must_run
+sub must_install
 {
 	my (@arguments) = @_;
-	my $printed = run_file(@arguments);
-	die "$arguments[2]: $printed" if $printed =~ /\Afailed|WARNING/;
+	my $printed = install(@arguments);
+	die "archive.sql: $printed" if $printed =~ /\Afailed|WARNING/;
 	return $printed;
 }
 
-# Creates the page's sample tables in the databases shop and history, and grants the privileges.
-sub create_tables
+# Creates the role and the extension in the databases shop and history.
+sub create_role
 {
 	my ($source, $destination, $password) = @_;
-	my $sample = slurp_file('doc/examples/archive_sample.sql');
-	sql($source, $sample, 'shop');
-	sql($destination, $sample =~ s/^INSERT .*\n//mgr, 'history');
-	foreach my $table (qw(orders order_line event))
-	{
-		my %variables = (table => $table, password => $password);
-		must_run($source, 'shop', 'archive_source.sql', %variables);
-		must_run($destination, 'history', 'archive_destination.sql', %variables);
-	}
+	sql($source, $block{role}, 'shop');
+	sql($destination, $source == $destination ? $block{role} =~ s/^CREATE ROLE .*//mr : $block{role}, 'history');
+	sql($_, "ALTER ROLE archiver PASSWORD \$p\$$password\$p\$") foreach $source, $destination;
 	return;
 }
 
-# Returns the variables of archive_server.sql for a source and a destination on one server.
+# Grants the page's privileges on a list of tables.
+sub grant_tables
+{
+	my ($source, $destination, $tables) = @_;
+	sql($source, $block{source} =~ s/ ON \K.*(?= TO )/$tables/r, 'shop');
+	sql($destination, $block{destination} =~ s/ ON \K.*(?= TO )/$tables/r, 'history');
+	return;
+}
+
+# Creates the page's sample tables, and the role with its privileges.
+sub create_tables
+{
+	my ($source, $destination, $password) = @_;
+	sql($source, $block{'source-tables'}, 'shop');
+	sql($destination, $block{'source-tables'} =~ s/^INSERT .*\n//mgr, 'history');
+	create_role($source, $destination, $password);
+	grant_tables($source, $destination, 'orders, order_line, event');
+	return;
+}
+
+# Stores the page's schedule at an hour that does not fall into the test.
+sub store_schedule
+{
+	my ($node) = @_;
+	my $hour = ((gmtime)[2] + 12) % 24;
+	sql($node, $block{schedule} =~ s/'0 2 /'0 $hour /r);
+	return;
+}
+
+# Returns the variables of archive.sql for a source and a destination on one server.
 sub server_variables
 {
 	my ($data) = @_;
-
-	# The scheduled tick must not fall into the test.
-	my $schedule = sprintf '0 %d * * *', ((gmtime)[2] + 12) % 24;
-	return (
-		password => 'change me', schedule => $schedule,
-		source_host => $data->host, source_port => $data->port, source_database => 'shop',
-		destination_host => $data->host, destination_port => $data->port, destination_database => 'history');
+	return (password => 'change me',
+		map { ("${_}_host" => $data->host, "${_}_port" => $data->port) } qw(source destination));
 }
 
 sub set_command

@@ -9,6 +9,7 @@ use warnings;
 use PostgreSQL::Test::Utils;
 use Test::More;
 use ZkAlerts qw(promtool);
+use ZkArchive qw(edited_script);
 use ZkHosts qw(require_packages open_page take unused_blocks home set_prelude type_in shell follow check_block give
   add_node create_cluster installed_server problems);
 use ZkManual qw(named_blocks);
@@ -30,9 +31,31 @@ sub on_both_sides
 	return join ' ', map { sql($node{$_}, $statement, $database{$_}) } @sides;
 }
 
+sub choose_password
+{
+	my ($password) = @_;
+	type_in($password);
+	on_both_sides("ALTER ROLE archiver PASSWORD \$p\$$password\$p\$");
+	return;
+}
+
+# Gives both job servers a copy of the script with this test's hosts.
+sub edit_copies
+{
+	my (%variables) = @_;
+	@variables{qw(source_host destination_host)} = ('127.0.0.1') x 2;
+	@variables{qw(source_port destination_port)} = map { $node{$_}->port } @sides;
+	foreach my $file (map { home($_) . '/etc/postgresql/archive.sql' } @servers)
+	{
+		unlink $file;
+		append_to_file($file, edited_script(%variables));
+	}
+	return;
+}
+
 open_page('doc/archive.md');
-type_in(q{ Kx7$w9:'Q"p\ });
-follow('source-tables', 'live');
+sql($node{live}, 'CREATE DATABASE shop');
+sql($node{live}, take('source-tables'), 'shop');
 sql($node{live}, <<'END', 'shop');
 CREATE TABLE audit (id serial, order_id bigint);
 CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS
@@ -43,21 +66,29 @@ follow('dump-tables', 'live');
 give('archive', home('live') . '/tables.sql');
 follow('destination-tables', 'archive');
 follow('access', @sides);
-set_prelude($_, take('password')) foreach @servers, @sides;
-follow('source', 'live');
-follow('destination', 'archive');
+on_both_sides(take('role'));
+choose_password(q{ Kx7$w9:'Q"p\ });
 on_both_sides(s/clerk/archiver/r) foreach $linked{timeouts} =~ /^(.+)$/mg;
+sql($node{live}, take('source'), 'shop');
+sql($node{archive}, take('destination'), 'history');
+is(on_both_sides(take('triggers')), 'orders|audit ', "the page's query lists the trigger");
 sql($node{live}, take('trigger-grants'), 'shop');
-follow('command', @servers);
-follow('pgpass', @servers);
-follow('job', @servers);
+sql($node{pg1}, take('schedule'), 'jobs');
 is(sql($node{pg2}, q{SELECT schedule, time_zone, timeout, retry_delay, max_attempts FROM zk_jobs}, 'jobs'),
 	'0 2 * * *|UTC|05:00:00|00:10:00|', 'the job is due each night, and pauses between its attempts');
 
 # The scheduled tick must not fall into this test.
 my $hour = ((gmtime)[2] + 12) % 24;
-$hour++ if $hour == 2;    # It must differ from the page's.
 sql($node{pg1}, qq{SELECT zk_job_schedule('archive', '0 $hour * * *', timeout => '5 h')}, 'jobs');
+
+set_prelude($_, take('password')) foreach @servers;
+my $other_lines = "*:*:*:*:wrong\nother:5432:db:archiver:kept\n";
+append_to_file(home('pg2') . '/.pgpass', $other_lines);
+follow('pgpass', @servers);
+follow('copy', 'pg1');
+ok(-s home('pg1') . '/etc/postgresql/archive.sql', 'the copy is where the page runs it');
+edit_copies();
+check_block('job', shell($_, take('job'))) foreach @servers;
 
 # "Alerts" in doc/monitoring.md
 unlike(shell($_, $linked{exporter}), qr/ERROR/, "exporter runs on $_") foreach @servers;
@@ -83,7 +114,6 @@ SKIP:
 }
 
 # "Checking the job"
-check_block('dry-run', shell($_, take('dry-run'))) foreach @servers;
 follow('run-now', 'pg1');
 foreach my $host (@servers)
 {
@@ -104,10 +134,9 @@ is(on_both_sides(q{SELECT bool_and(status = 'ok') FROM zk.zk_check()}),
 
 # From here on, the test sends pg_cron's calls itself, so that it need not wait for them.
 sql($node{$_}, 'UPDATE cron.job SET active = false') foreach @servers;
-my %entry = map { split /\|/ } split /\n/,
-  sql($node{pg2}, q{SELECT jobname, command FROM cron.job WHERE username = 'archiver'});
+my %entry = map { ($_ => sql($node{pg2}, "SELECT command FROM cron.job WHERE jobname = '$_'")) } qw(archive archive-purge);
 sql($node{pg2}, q{UPDATE cron.job_run_details SET status = 'succeeded', end_time = now() - interval '8 days'});
-sql($node{pg2}, "SET ROLE archiver; $entry{purge}");
+sql($node{pg2}, "SET ROLE archiver; $entry{'archive-purge'}");
 is(sql($node{pg2}, 'SELECT count(*) FROM cron.job_run_details'), 0, "the second entry purges pg_cron's history");
 
 # "Later changes": another password, and a partitioned table with a composite key in another schema.
@@ -121,22 +150,18 @@ sql($node{live}, <<'END', 'shop');
 INSERT INTO "Sales".item SELECT 1, n, now() - interval '40 days' FROM generate_series(1, 2500) n;
 INSERT INTO "Sales".item SELECT 2, n, now() - (n % 2) * interval '40 days' FROM generate_series(1, 1000) n
 END
-type_in('it is new');
-foreach my $side ([qw(source live)], [qw(destination archive)])
-{
-	my ($name, $host) = @$side;
-	unlike(shell($host, take($name) =~ s/ event;/ '"Sales".item';/r), qr/ERROR|WARNING/, "$name adds the table");
-}
+choose_password('it is new');
+on_both_sides('GRANT USAGE ON SCHEMA "Sales" TO archiver');
+sql($node{live}, take('source') =~ s/ event / "Sales".item /r, 'shop');
+sql($node{archive}, take('destination') =~ s/ event / "Sales".item /r, 'history');
+edit_copies(steps => sub { s/^( +\$step\$\n +CALL zk_batch_move\(')event('.*?\$step\$,\n)/$1"Sales".item$2$1event$2/ms });
 foreach my $host (@servers)
 {
-	my $file = home($host) . '/etc/postgresql/archive_command.sql';
-	my $command = slurp_file($file) =~ s/^( +CALL zk_batch_move\(')event('.*?;\n)/$1"Sales".item$2$1event$2/msr;
-	unlink $file;
-	append_to_file($file, $command);
-	like(shell($host, take('pgpass') . take('job')),
-		qr/WARNING:  the job keeps its schedule "0 $hour /, "$host keeps the schedule");
+	like(shell($host, take('pgpass') . take('job')), qr/dry run found 3000 rows/, "$host has the new step");
+	is((stat home($host) . '/.pgpass')[2] & oct(777), oct(600), 'its password file is private');
 	is(shell($host, 'psql -XAtw -h localhost -U archiver -c "SELECT current_user" jobs; cat ~/.pgpass'),
-		"archiver\nlocalhost:*:*:archiver:it is new\n", 'and pg_cron can log in with the new password');
+		"archiver\nlocalhost:*:*:archiver:it is new\n" . ($host eq 'pg2' ? $other_lines : ''),
+		'and pg_cron can log in with the new password');
 	sql($node{$host}, 'UPDATE cron.job SET active = false');
 }
 
@@ -144,10 +169,8 @@ foreach my $host (@servers)
 my %caller = map { ($_ => ZkTest::Session->new($node{$_}, database => 'jobs', user => 'archiver')) } @servers;
 sql($node{pg1}, q{SELECT zk_job_set_retry('archive')}, 'jobs');
 my $failed_tick = sql($node{pg1}, q{SELECT zk_job_add_tick('archive')}, 'jobs');
-my $duration = q{CREATE OR REPLACE FUNCTION archive.duration() RETURNS interval RETURN interval '%s'};
-sql($node{pg2}, sprintf($duration, '0'), 'jobs');
-like($caller{pg2}->query($entry{archive}), qr/ERROR: .*deadline/, 'the job has a deadline');
-sql($node{pg2}, sprintf($duration, '4 hours'), 'jobs');
+my $without_time = $entry{archive} =~ s/archive\.command\(\)/replace($&, '4 hours', '0')/r;
+like($caller{pg2}->query($without_time), qr/ERROR: .*deadline/, 'the job has a deadline');
 sql($node{pg1}, $linked{'run-today'}, 'jobs');
 is(sql($node{pg1}, qq{SELECT state, next_tick > '$failed_tick' AND next_tick <= now() FROM zk_jobs}, 'jobs'),
 	'idle|t', 'the statements of doc/troubleshooting.md open a new tick');
@@ -195,18 +218,17 @@ ok(defined poll_until(sub { shell('standby', $call_as_pg_cron) =~ /^done\|/m }),
 $node{standby}->stop;
 
 # "Removing the archive"
+follow('remove', 'pg2');
 foreach my $host ('pg2', @sides)
 {
-	my $printed = shell($host, take('remove') =~ s/ jobs$/ $database{$host}/mr);
-	unlike($printed, qr/ERROR|WARNING/, "remove runs on $host");
-	is(sql($node{$host}, <<'END', $database{$host}), '', 'and leaves no role, password or schema');
+	sql($node{$host}, take('drop-role'), $database{$host});
+	is(sql($node{$host}, <<'END', $database{$host}), '', "$host has no role, password or schema");
 SELECT rolname FROM pg_roles WHERE rolname = 'archiver'
 UNION ALL SELECT srvname FROM pg_foreign_server
 UNION ALL SELECT nspname FROM pg_namespace WHERE nspname LIKE 'archive%'
 END
 }
-is(sql($node{pg2}, q{SELECT count(*), to_regproc('purge_job_run_details') FROM cron.job}),
-	'0|', 'pg_cron has no entry');
+is(sql($node{pg2}, 'SELECT count(*) FROM cron.job'), 0, 'pg_cron has no entry');
 sql($node{pg2}, take('unschedule'), 'jobs');
 is(sql($node{pg2}, 'SELECT name FROM zk_jobs UNION ALL SELECT name FROM zk_cluster_jobs()', 'jobs'),
 	'', 'the coordinator has neither the job nor its tick');

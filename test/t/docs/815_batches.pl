@@ -114,11 +114,6 @@ is(sql($node, 'TABLE total', 'history'), '2020-01-01 00:00:00+00|30', 'the roll-
 is(result_of('children', 'SELECT id, line_no FROM orders FULL JOIN order_line ON order_id = id ORDER BY 1'),
 	'2|2 3|3 4|4 / 1|1', 'a parent moves with its child');
 
-# A recipe can be pasted into the installed job, because that has the same statements.
-sub squeezed { my ($text) = @_; return $text =~ s/--.*|\s//gr; }
-ok(index(squeezed(slurp_file('doc/examples/archive_command.sql')), squeezed(guide('children'))) >= 0,
-	'the installed command has the recipe for children');
-
 # The guide's warning. Row 1 has the ctid of a row in the other partition.
 new_tables();
 $node->safe_psql('jobs', q{DELETE FROM src.item WHERE at < '2019-06-01'::timestamptz}, extra_params => [qw(-U archiver)]);

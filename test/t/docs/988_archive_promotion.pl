@@ -8,7 +8,8 @@ use warnings;
 
 use PostgreSQL::Test::Cluster;
 use Test::More;
-use ZkArchive qw(require_pg_cron job_server data_server must_run create_tables archive_call call_archive);
+use ZkArchive qw(require_pg_cron job_server data_server must_install create_tables store_schedule
+  archive_call call_archive);
 use ZkTest;
 
 require_pg_cron();
@@ -79,12 +80,10 @@ sql($archive, q{ALTER SYSTEM SET synchronous_standby_names = '*'});
 $archive->reload;
 $archive->poll_query_until('postgres', q{SELECT sync_state = 'sync' FROM pg_stat_replication}) or die 'no standby';
 
+store_schedule($pg1);
 foreach my $node ($pg1, $pg2)
 {
-	must_run($node, 'postgres', 'archive_command.sql');
-	must_run($node, 'postgres', 'archive_server.sql', password => 'secret', schedule => '0 0 29 2 *',
-		hosts('source', $live2, $live), source_database => 'shop',
-		hosts('destination', $archive2, $archive), destination_database => 'history');
+	must_install($node, password => 'secret', hosts('source', $live2, $live), hosts('destination', $archive2, $archive));
 }
 sql($pg1, q{SELECT zk_job_add_tick('archive')});
 
