@@ -99,7 +99,7 @@ sub finishes
 	return is(run('here', q{SELECT state FROM zk_jobs}), 'idle', "$cause: it is idle");
 }
 
-is(scalar @rows, 8, 'each row of the page has a case here');
+is(scalar @rows, 10, 'each row of the page has a case here');
 
 prepare();
 shows('too late');
@@ -124,6 +124,34 @@ shows('More than 100');
 is(sizes(), '150 0', 'repeating does not reach the good row');
 run($source, q{UPDATE order_line SET item = 'tea' WHERE item = ''});
 finishes('More than 100');
+
+# A missing partition takes a few rows, and then so many that the batch stops looking for single ones.
+foreach my $last (3, 150)
+{
+	prepare();
+	run($destination, <<'END');
+DROP TABLE orders CASCADE;
+CREATE TABLE orders (id bigint, placed_at timestamptz, PRIMARY KEY (id, placed_at)) PARTITION BY RANGE (placed_at);
+CREATE TABLE orders_2025 PARTITION OF orders FOR VALUES FROM ('2025-01-01') TO ('2026-01-01');
+GRANT SELECT, INSERT ON orders TO archiver
+END
+	run($source, "UPDATE orders SET placed_at = '2025-06-01' WHERE id > $last");
+	at_night();
+	shows('lacks a partition');
+	run($destination, remedy('lacks a partition'));
+	finishes("no partition for $last rows");
+}
+
+foreach my $place ($source, $destination)
+{
+	prepare();
+	run($place, q{CREATE TRIGGER guard BEFORE INSERT OR DELETE ON orders EXECUTE FUNCTION "Zk".zk_fence_guard('invoices')});
+	like($archiver->query($move =~ s/\)\z/, dry_run => true)/r), qr/WARNING: .*guard.*invoices/s, 'a dry run names the lock');
+	at_night();
+	shows('a guard');
+	$command = join ';', remedy('a guard'), $move =~ s/\)\z/, resource => 'invoices')/r, q{SELECT zk_lock_release('invoices')};
+	finishes("a guard in $place");
+}
 
 # The locked rows are those of the purge, and then their children.
 my $purge = "CALL zk_batch_purge('orders', '$old', '$source')";
