@@ -105,8 +105,6 @@ sub on_host
 	$text =~ s{\b(etcd\d|zk\d):(\d+)}{'127.0.0.1:' . port_of($1, $2)}ge;
 	$text =~ s{\b0\.0\.0\.0:(\d+)}{'127.0.0.1:' . port_of($host, $1)}ge;
 	$text =~ s{(?:Port=|nc (?:-w \d+ )?127\.0\.0\.1 )\K(\d+)}{port_of($host, $1)}ge;
-	$text =~ s{_host=(live|archive),\g{1}2 (-v \w+_port)=5432}
-	  {"_host=127.0.0.1,127.0.0.1 $2=" . $node{$1}->port . ',' . $node{$1}->port}ge;
 	$text =~ s{host '(\w+)', port '5432'}{"host '127.0.0.1', port '" . $node{$1}->port . "'"}ge;
 	$text =~ s{host=/run/postgresql}{'host=' . $node{$host}->host}e;
 	return $text;
