@@ -140,7 +140,7 @@ ALTER TABLE t_$_ DISABLE TRIGGER guard
 END
 my $findings = sql($node, q{SELECT * FROM zk_check() WHERE status <> 'ok'});
 like($findings, qr/t_direct/, 'zk_check() reports a disabled guard that calls zk_fence_require');
-unlike($findings, qr/t_indirect/, 'but not one that reaches it through another function');
+like($findings, qr/t_indirect/, 'and one that reaches it through another function');
 
 $_->quit foreach $writer, $second;
 $node->stop;
