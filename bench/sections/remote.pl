@@ -139,9 +139,9 @@ sub count_commits
 	$target->stop;
 	my ($direct, $remote, $guarded) = map { BenchServer::slurp("$profile.$_") =~ /^totals: (\d+)/m ? $1 : die "callgrind wrote no profile\n" } @processes;
 	unlink glob "$profile*";
-	users_table($heading, '| | zklock | compared with | ratio |', sprintf '| %s, %s | %.0f million | %s | %.3f × |', @$_)
-	  foreach [ 'Instructions of 1,000 commits of 100 rows', $kind, $remote / 1e6, 'a direct `CALL`', $remote / $direct ],
-	  [ 'The same under a guard', $kind, $guarded / 1e6, 'no guard', $guarded / $remote ];
+	users_table($heading, '| | zklock | compared with | ratio |', sprintf '| %s, %s | %.0f million | %s | %.1f %% more |', @$_)
+	  foreach [ 'Instructions of 1,000 commits of 100 rows', $kind, $remote / 1e6, 'a direct `CALL`', 100 * ($remote / $direct - 1) ],
+	  [ 'The same under a guard', $kind, $guarded / 1e6, 'no guard', 100 * ($guarded / $remote - 1) ];
 	return;
 }
 
