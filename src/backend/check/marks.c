@@ -34,7 +34,8 @@ static const char describe_table[] =
  */
 #define RESET_MARKS \
 	"DECLARE mark record; BEGIN FOR mark IN SELECT resource, row_number() OVER () AS n FROM %1$s.zk_fence " \
-	"WHERE token > (SELECT %1$s.zk_xact_lock_acquire('zk_fence_reset')) LOOP " \
+	"WHERE token > (SELECT %1$s.zk_xact_lock_acquire('zk_fence_reset')) " \
+	"AND resource NOT LIKE '" ZKL_JOB_ROWS "%%' LOOP " \
 	"PERFORM %1$s.zk_fence_reset(mark.resource); IF mark.n %% 200 = 0 THEN COMMIT; END IF; END LOOP; END"
 
 static void

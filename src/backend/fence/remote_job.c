@@ -60,7 +60,7 @@ zkl_token_of_badge(Oid function, const char *resource)
 static char *
 row_name(const char *key, const char *part)
 {
-	return psprintf("zklock-job/%s/%s", key, part);
+	return psprintf(ZKL_JOB_ROWS "%s/%s", key, part);
 }
 
 /* zk_fence_job(resource text, token bigint, step text, OUT process bigint, OUT login bigint, OUT finished bigint) */

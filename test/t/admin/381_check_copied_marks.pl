@@ -35,6 +35,8 @@ sub present
 is(finding(), '', 'no marks, no finding');
 is(present('own') . finding(), '', 'nor for the newest token');
 my $own = sql($node, "SELECT token FROM $schema.zk_fence");
+sql($node, "INSERT INTO $schema.zk_fence (resource, token, advanced_at, presented_by) VALUES ('zklock-job/k/process', 4e18, now(), 'a job')");
+is(finding(), '', "nor for the process of a remote job's attempt");
 
 # These are more marks than one transaction can reset.
 sql($node, <<"END");
@@ -53,7 +55,7 @@ is(present('shop/7') . present('shop/9000'), '', 'new tokens pass');
 is(sql($node, "SELECT token FROM $schema.zk_fence WHERE resource = 'own'"), $own, 'a valid mark stays');
 is(sql($node, "SELECT count(tick) FROM $schema.zk_fence"), 9000, 'so do the ticks');
 answer($node, $repair);
-is(sql($node, "SELECT count(*) FROM $schema.zk_fence WHERE token > 0"), 3, 'a repetition resets no newer mark');
+is(sql($node, "SELECT count(*) FROM $schema.zk_fence WHERE token > 0"), 4, "a repetition resets no newer mark, and no job's row");
 
 $node->stop;
 done_testing();
