@@ -64,17 +64,44 @@ typedef struct Call
 	ZklCallText parts;
 } Call;
 
-/* Begins a transaction in which names mean what they will mean at this position of the command. */
+static bool
+creates_procedure(const ZklStatement *statement, const char *name)
+{
+	const CreateFunctionStmt *create = (const CreateFunctionStmt *) statement->node;
+
+	return create != NULL && IsA(create, CreateFunctionStmt) && create->is_procedure &&
+		strcmp(strVal(llast(create->funcname)), name) == 0;
+}
+
+/* Its body can need objects that the command creates too. Its errors are left to the command. */
+static void
+add_trial_creation(ZklLink *link, const ZklStatement *statement)
+{
+	(void) zkl_link_add(link, 0, "SET LOCAL check_function_bodies = off");
+	(void) zkl_link_add(link, 0, zkl_remote_do("", psprintf("EXECUTE %s; EXCEPTION WHEN OTHERS THEN NULL;",
+															quote_literal_cstr(statement->text))));
+}
+
+/*
+ * Begins a transaction in which the name in the CALL at this position means what it will mean there. The caller must
+ * roll it back.
+ */
 static void
 begin_at(ZklRemote *remote, int position)
 {
+	const ZklStatement *call = list_nth(remote->attempt.statements, position);
+	const char *name = strVal(llast(castNode(CallStmt, call->node)->funccall->funcname));
+
 	zkl_link_begin(&remote->link, "READ COMMITTED");
+	(void) zkl_link_add(&remote->link, 0, "SET LOCAL client_min_messages = warning");
 	for (int i = 0; i < position; i++)
 	{
 		const ZklStatement *statement = list_nth(remote->attempt.statements, i);
 
 		if (zkl_statement_sets(statement, "search_path") || zkl_statement_resets_all(statement))
 			(void) zkl_link_add(&remote->link, 0, psprintf("%s\n", statement->text));
+		else if (creates_procedure(statement, name))
+			add_trial_creation(&remote->link, statement);
 	}
 }
 
@@ -89,17 +116,18 @@ read_parameters(ZklRemote *remote, int position, const List *name)
 
 	begin_at(remote, position);
 	path = zkl_link_add(link, 1, "SELECT pg_catalog.current_schemas(false)");
-	zkl_remote_run_and_end(remote, ZKL_REMOTE_ACCESS, "ROLLBACK");
+	zkl_remote_add_idle_limit(link);
+	zkl_remote_run(remote, ZKL_REMOTE_ACCESS);
 
-	/* With this transaction's path, the types and defaults get their schemas. */
-	zkl_remote_begin(link);
+	/* With this path, the types and defaults get their schemas. */
+	(void) zkl_link_add(link, 0, "SET LOCAL search_path = pg_catalog, pg_temp");
 	parameters = zkl_link_add(link, PARAMETER_COLUMNS,
 							  zkl_fill(find_parameters,
 									   "path", quote_literal_cstr(zkl_only_value(path)),
 									   "name", quote_literal_cstr(strVal(llast(name))),
 									   "schema", schema,
 									   NULL));
-	zkl_remote_run_and_end(remote, ZKL_REMOTE_ACCESS, "COMMIT");
+	zkl_remote_run_and_end(remote, ZKL_REMOTE_ACCESS, "ROLLBACK");
 	return parameters;
 }
 

@@ -99,6 +99,8 @@ END
 			q{CALL defaults(5, 'six')} => '5six301/02/2020',
 			'CALL defaults(c => 9)' => '1two901/02/2020',
 			'CALL "Unnamed"()' => '1x',
+			q{CREATE TABLE fresh (); CREATE PROCEDURE made(INOUT n int) LANGUAGE sql AS $$ TABLE fresh; INSERT INTO entry VALUES (n) RETURNING n $$; CALL made(8)} => '8',
+			q{CREATE DOMAIN word AS text; CREATE PROCEDURE plain(w word) LANGUAGE sql AS 'INSERT INTO entry VALUES (w)'; CALL plain('w')} => 'w',
 			'CALL generic($1)' => 'timestamp with time zone',
 			'CALL many(1, 2, 3)' => '1{2,3}',
 			'CALL many(1, VARIADIC ARRAY[4, 5])' => '1{4,5}',
