@@ -1,4 +1,4 @@
-// Runs one tick of a job with a stored schedule in a JDBC program. See doc/scheduled-jobs.md.
+// Runs one tick of a job with a stored schedule in a JDBC program. See doc/job-rules.md.
 
 import java.sql.Connection;
 import java.sql.DriverManager;

@@ -1,4 +1,4 @@
--- day_jobs.sql - three commands for a job in mode "target". See step 3 of doc/scheduled-jobs.md.
+-- day_jobs.sql - three commands for a job in mode "target". See doc/job-target.md.
 --
 -- The schemas src and dst have the foreign tables of the source and the destination. Both have a table
 -- item (id bigint PRIMARY KEY, amount numeric, at timestamptz), and dst also has zk_fence_remote. The option

@@ -7,7 +7,7 @@
 --	COMMIT;
 --
 -- If a holder loses its lock while it commits, the next one can find the job unfinished. So make the work safe to
--- repeat, or guard the table by its key and present the token before the second query; see doc/fencing.md.
+-- repeat, or guard the table by its key and present the token before the second query; see doc/fencing-keys.md.
 
 CREATE TABLE job (id bigint PRIMARY KEY, priority integer NOT NULL, done boolean NOT NULL DEFAULT false);
 

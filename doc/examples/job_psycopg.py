@@ -1,4 +1,4 @@
-"""Run one tick of a job with a stored schedule in a psycopg 3 program. See doc/scheduled-jobs.md."""
+"""Run one tick of a job with a stored schedule in a psycopg 3 program. See doc/job-rules.md."""
 
 import contextlib
 import re

@@ -1,6 +1,6 @@
 -- keys_in_chunks.sql - change all rows of a table that has a guard by a key, 100 keys at a time.
 --
--- It uses the table orders of doc/fencing.md. Run it outside a transaction block. It blocks no reader, and waits for
+-- It uses the table orders of doc/fencing-keys.md. Run it outside a transaction block. It blocks no reader, and waits for
 -- the holder of each key.
 --
 -- - It fails on a null or invalid key. Repair such rows as in "Changing many keys" in doc/fencing-rules.md.

@@ -1,16 +1,16 @@
-# A reader follows the README and the six guides, one after the other, on one server. Every block
-# runs, and prints what its page shows. ZkManual has the rules for the comparison.
-#
-# Debian's commands need root, so this test does their work with its own servers. test/package runs
-# the README's installation as it stands.
+# A reader follows the README, and then the guides to locks, fencing and jobs on its trial server. The pages of the
+# special tasks continue there. Every block runs, and prints what its page shows.
+# 890_way_to_production follows the same guides on the servers of doc/install.md.
 
 use strict;
 use warnings;
 
 use PostgreSQL::Test::Utils;
 use Test::More;
-use ZkManual qw(blocks_of named_blocks output_pattern check_output reader_session);
+use ZkManual qw(named_blocks output_pattern);
+use ZkReader qw(reader during_sleep);
 use ZkTest;
+use ZkTrial qw(start_trial on_trial password_file);
 
 my $pg_config = $ENV{PGCONFIG} || 'pg_config';
 chomp(my $share = `$pg_config --sharedir`);
@@ -24,105 +24,19 @@ unlike('token 7 is below 9; 8 of 107', $pattern, 'but one token has one value');
 unlike('token 7 is below 9; 7 of 100', $pattern, 'and other numbers must be equal');
 unlike("token 7 is below 9; 7 of 107\nERROR: more", $pattern, 'nothing may follow');
 
-# The servers' clocks start at 11:00 UTC of yesterday, when no tick of the examples is near.
+# The server's clock starts five days ago at 11:00 UTC, when no tick of the examples is near.
+use constant DAY => 86400;
 my $clock = ZkTest::Clock->new;
-my $shift = -(time % 86400) - 86400 + 11 * 3600;
+my $shift = -(time % DAY) - 5 * DAY + 11 * 3600;
 $clock->shift_by($shift);
-my $home = PostgreSQL::Test::Utils::tempdir();
-local @ENV{qw(PGPASSFILE PGTZ)} = ("$home/.pgpass", 'UTC');
+local $ENV{PGTZ} = 'UTC';
 
-my $zk;
-my %node;       # by the port in the manual
-my %session;    # by the comment that begins a block; '' is the session that the page began with
-my ($current, $waiting);
-my $meanwhile;  # what the reader does in another terminal while the next block runs
+my ($server, $zk) = start_trial($clock);
+my %guide = named_blocks('doc/scheduled-jobs.md');
 
-sub control
-{
-	my ($node, $action) = @_;
-	local %ENV = (%ENV, $clock->environment);
-	return $node->$action;
-}
+sub in_bank { my ($query) = @_; return sql($server, $query, 'bank'); }
 
-# Like pg_createcluster: connections through TCP need a password.
-sub create_cluster
-{
-	my ($name, $port, $options) = @_;
-	my %setting = $options =~ / -o ([\w.]+)=(\S+)/g;
-	$setting{'zklock.hosts'} &&= $zk->hosts;
-	$setting{'zklock.server_name'} = "db1:$port" if $setting{'zklock.hosts'};
-	my $node = $node{$port} = PostgreSQL::Test::Cluster->new($name);
-	$node->init(extra => [ '--auth-host=scram-sha-256', '--auth-local=trust' ]);
-	$node->append_conf('postgresql.conf', "$_ = '$setting{$_}'") foreach sort keys %setting;
-	$node->append_conf('postgresql.conf', "listen_addresses = '127.0.0.1'\ntimezone = UTC");
-	control($node, 'start');
-	return '';
-}
-
-sub with_real_ports { my ($text) = @_; return $text =~ s/\b(544[01])\b/$node{$1}->port/ger; }
-
-sub as_postgres
-{
-	my ($command, $input) = @_;
-	local @ENV{qw(HOME PGHOST PGDATABASE)} = ($home, $node{5440}->host, 'postgres');
-	my $printed;
-	return $printed if IPC::Run::run([ 'sh', '-ec', with_real_ports($command) ], '<', $input // '/dev/null', '>&', \$printed);
-	return "ERROR: $command has failed: $printed";
-}
-
-# Each pattern's captures are the arguments of its function, which returns what the command prints.
-my @commands = (
-	[ qr/^(test\/\w+) +#/, sub { return -x $_[0] ? '' : "ERROR: no program $_[0]" } ],
-	[ qr/^(apt-get|make) /, sub { return '' } ],
-	[ qr/^service (etcd|zookeeper) start$/, sub { $zk = coordinator(tick => 2000)->start; return '' } ],
-	[ qr/^pg_createcluster 17 (\w+) --port (\d+) --start(.*)/, \&create_cluster ],
-	[ qr/^pg_dropcluster --stop 17 (locks|ledger)$/, sub { return '' } ],    # the test stops them at its end
-	[ qr/^pg_conftool 17 locks set (\w+) ('.*')$/, sub { $node{5440}->append_conf('postgresql.conf', "$_[0] = $_[1]"); return '' } ],
-	[ qr/^pg_ctlcluster 17 locks (restart)$/, sub { control($node{5440}, $_[0]); return '' } ],
-	[ qr/^su - postgres -c 'psql -p (\d+) (\w+)'\z/, sub { $session{''} = reader_session($node{ $_[0] }, $_[1]); return '' } ],
-	[ qr/^su - postgres -c '(.*)' <<'END'\n((?s:.*))^END$/m, sub { return as_postgres($_[0], \$_[1]) } ],
-	[ qr/^su - postgres -c (['"])(.*)\1(?: <(\S+))?$/, sub { return as_postgres(@_[ 1, 2 ]) } ]);
-
-# A command is one line, together with its here-document.
-sub commands_of { my ($text) = @_; return $text =~ /^(.*<<'END'\n(?s:.*?)^END|.+)$/mg; }
-
-sub run_shell
-{
-	my ($line) = @_;
-	foreach my $command (@commands)
-	{
-		my @arguments = $line =~ $command->[0] or next;
-		return $command->[1]->(@arguments);
-	}
-	die "unknown command: $line";
-}
-
-# A block without a comment continues in the session of the previous one.
-sub run_sql
-{
-	my ($text) = @_;
-	$current = $1 if $text =~ /\A-- (Session [AB]|In the target|On a server)\n/;
-	my $session = $session{$current} //=
-	  $current eq 'In the target' ? reader_session($node{5441}, 'accounts') : reader_session($node{5440}, 'postgres');
-	if ($waiting && $waiting == $session)
-	{
-		like($session->wait, qr/^ +\d+\n\(1 row\)$/m, "$current has got the lock that it waited for");
-		undef $waiting;
-	}
-	if ($meanwhile)
-	{
-		$session->send($text);
-		$meanwhile->();
-		undef $meanwhile;
-		return $session->wait // die "no answer to: $text";
-	}
-	my ($lock) = $text =~ /\('(.*)'\);  -- waits$/m or return $session->query(with_real_ports($text));
-	($waiting = $session)->send($text);
-	$node{5440}->poll_query_until('postgres', "SELECT count(*) = 2 FROM zk_lock_queue('$lock')") or die 'the request does not wait';
-	return '';
-}
-
-# Moves the clocks close to the next full minute, at which pg_cron calls the job.
+# Moves the clock close to the next full minute, at which pg_cron calls the jobs.
 sub approach_next_minute
 {
 	my $second = (time + $shift) % 60;
@@ -130,86 +44,99 @@ sub approach_next_minute
 	return;
 }
 
-sub await_run
+# Lets pg_cron call the jobs until a query of zk_jobs is true.
+sub await_calls
 {
-	my ($job) = @_;
+	my ($query) = @_;
 	approach_next_minute();
-	$node{5440}->poll_query_until('postgres', <<"END") or die "$job does not run: " . sql($node{5440}, 'TABLE cron.job_run_details');
-SELECT last_tick IS NOT NULL AND NOT EXISTS (SELECT FROM cron.job_run_details WHERE status <> 'succeeded' AND command ~ '''$job''') FROM zk_jobs WHERE name = '$job'
+	$server->poll_query_until('postgres', $query)
+	  or die "not true: $query\n" . sql($server, 'TABLE zk_jobs; TABLE cron.job_run_details');
+	return;
+}
+
+on_trial('doc/usage.md', database => 'bank',
+	before => { abort => sub { during_sleep($server, sub { $zk->stop_node(1) }) } });
+$zk->start_node(1);
+on_trial('doc/fencing.md', database => 'bank');
+is(in_bank('SELECT account FROM invoice ORDER BY 1'), "1\n2", 'each account has one invoice');
+in_bank(q{BEGIN; SELECT zk_xact_lock_acquire('billing'); TRUNCATE invoice; COMMIT});
+
+my $nights = q{SELECT string_agg(current_date - day || ':' || amount, ' ' ORDER BY day)
+	FROM (SELECT day, sum(amount) AS amount FROM invoice GROUP BY day) AS night};
+
+sub be_down_for_four_days
+{
+	is(in_bank($nights), '1:107', 'the added tick has billed yesterday');
+	$clock->shift_by($shift += 4 * DAY);
+	await_calls(q{SELECT count(*) = 3 FROM zk_jobs
+		WHERE name <> 'total' AND last_tick > now() - interval '1 day' AND state = 'idle'});
+	is(in_bank($nights), '5:107 3:107 2:107 1:107', 'pg_cron catches up on the three open nights');
+	return;
+}
+
+on_trial('doc/scheduled-jobs.md', before => { missed => \&be_down_for_four_days });
+await_calls(q{SELECT lost_ticks = 0 FROM zk_jobs WHERE name = 'billing'});
+is(in_bank($nights), '5:107 4:107 3:107 2:107 1:107', 'and then on the reopened one');
+is(in_bank('SELECT count(DISTINCT day), count(*) FROM interest'), '3|6', 'the job that commits has done its work');
+answer_becomes($server, q{SELECT string_agg(DISTINCT status, ' ') FROM cron.job_run_details}, 'succeeded',
+	'no call has failed');
+ok($server->poll_query_until('bank', q{SELECT vacuum_count = 1 FROM pg_stat_user_tables WHERE relname = 'interest'}),
+	'VACUUM has not skipped its table');
+is(in_bank(q{SET ROLE teller; CALL pay_interest(now()); SELECT count(*) FROM interest}), 6, 'the interest is safe to repeat');
+
+my ($call_here) = $guide{here} =~ /^(CALL .*)/m;
+like(in_bank("SET ROLE teller; \n$call_here"), qr/^done\|/, 'an ordinary role runs the job in its own database');
+is(in_bank('CALL add_up(now()); SELECT count(*), min(amount) FROM daily_total'), '3|107', 'which is safe to repeat too');
+
+# In a target in UTC, both of these ticks have the date of March 29.
+is(in_bank(<<'END'), "2025-03-28\n2025-03-29\n2025-03-30", 'no day is skipped or repeated when the clocks change');
+BEGIN;
+SELECT zk_xact_lock_acquire('billing') \gset
+SELECT format('CALL bill(%L)', tick) FROM zk_schedule_ticks('0 2 * * *', 'Europe/Helsinki', '2025-03-28 12:00Z', 3) tick \gexec
+SELECT day FROM invoice WHERE account = 1 AND day < '2025-04-01' ORDER BY 1;
+ROLLBACK
 END
-	return;
-}
 
-# follow($page, %before): %before has what the text asks for between the blocks, by the next block's name.
-sub follow
-{
-	my ($page, %before) = @_;
-	$current = '';
-	foreach my $block (blocks_of($page))
-	{
-		next if $block->{name} eq (on_etcd() ? 'zookeeper' : 'etcd');
-		next if $block->{name} eq 'overview';    # it precedes the installation, so 088_readme runs it
-		next if $block->{name} eq 'remote-overview';    # it precedes its set-up; see doc/job-remote.md below
-		next if $block->{name} eq 'children';    # it is a job's command, which 815_batches runs
-		(delete $before{ $block->{name} } // sub { })->();
-		my $printed = $block->{language} eq 'sql' ? run_sql($block->{text}) : join '', map { run_shell($_) } commands_of($block->{text});
-		$block->{output} =~ s/\bZooKeeper\b/etcd/g if on_etcd() && defined $block->{output};
-		check_output($block, $printed, "$page: $block->{name}");
-	}
-	is_deeply([ keys %before ], [], "$page has the blocks that this test prepares");
-	$_->quit foreach values %session;
-	%session = ();
-	return;
-}
+# A command of another job meets the guard of the lock "billing".
+sql($server, q{SELECT zk_job_schedule('other', '1 day', first_at => now())}, 'jobs');
+my $other = q{SET ROLE runner;} . "\n" . q{CALL zk_job_run_remote('other', $$%s DELETE FROM invoice WHERE false$$, server => 'bank')};
+like(($server->psql('jobs', sprintf $other, ''))[2], qr/no fencing token for "billing"/, 'a guard of another lock refuses it');
+like(sql($server, sprintf($other, q{SELECT zk_xact_lock_acquire('billing');}), 'jobs'), qr/^done\|/,
+	'unless it acquires that lock');
 
-sub stop_coordinator_during_sleep
-{
-	$node{5440}->poll_query_until('postgres', q{SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'}) or die 'the holder does not sleep';
-	$zk->stop_node(1);
-	return;
-}
-
-follow('README.md',
-	abort => sub { $meanwhile = \&stop_coordinator_during_sleep },
-	guard => sub {
-		is($session{''}->query('\echo :LAST_ERROR_SQLSTATE'), 'ZK001', 'the abort has the SQLSTATE that the README names');
-		$zk->start_node(1);
-	},
-	remove => sub { is(sql($node{5440}, slurp_file('README.md') =~ /`(SELECT zk_job_unschedule.*?)`/), 't', 'the job is removed') });
-follow('doc/usage.md');
-follow('doc/fencing.md');
-
-follow('doc/batches.md');
-is(sql($node{5440}, q{SELECT zk_job_unschedule('archive')}), 't', 'the job of the batches is removed');
-
-# The queries under "Did it run?" must show a job that fails beside one that succeeds.
-sub break_billing
-{
-	my %guide = named_blocks('doc/scheduled-jobs.md');
-	sql($node{5440}, q{ALTER USER MAPPING FOR billing SERVER ledger OPTIONS (SET password 'wrong')});
-	approach_next_minute();
-	ok(defined poll_until(sub { sql($node{5440}, $guide{calls}) =~ /\Areport\|succeeded\|.*\nbilling\|failed\|ERROR: +could not connect/ }),
-		'the query of the calls shows the job that fails');
-	like(sql($node{5440}, $guide{state}), qr/^idle\|.*could not connect/, 'and zk_jobs shows it only in last_error');
-	return;
-}
-
-follow('doc/scheduled-jobs.md',
-	'first-run' => sub { await_run('report') },
-	night => sub { await_run('billing/nightly') },
-	'remove-target' => \&break_billing);
-is(slurp_file("$home/.pgpass"), '', 'the password is removed');
-
-my ($server, $target) = @node{ 5440, 5441 };
-is(sql($target, q{SELECT day = current_date - 1 FROM entry}, 'accounts'), 't', 'the sum has the date of its orders');
-
-# The procedure of step 2, as pg_cron calls it
-my ($call) = sql($server, q{SELECT command FROM cron.job WHERE jobname = 'report'});
+# The queries under "Did it run?" must show a job whose calls fail.
+sql($server, q{ALTER USER MAPPING FOR runner SERVER bank OPTIONS (SET password 'wrong')}, 'jobs');
+sql($server, q{SELECT zk_job_add_tick('billing')});
+approach_next_minute();
+answer_becomes($server, $guide{calls}, qr/\Abilling\|failed\|ERROR: +could not .*^interest\|succeeded\|/ms,
+	'the query of the calls shows the job that fails');
+like(sql($server, $guide{state}), qr/could not .*\|\d{4}-/s, 'and zk_jobs shows its error');
+sql($server, q{ALTER USER MAPPING FOR runner SERVER bank OPTIONS (SET password 'change me')}, 'jobs');
 sql($server, 'UPDATE cron.job SET active = false');
-my $tick = sql($server, q{SELECT zk_job_add_tick('report')});
-like(sql($server, "SET ROLE billing;\n$call"), qr/^done\|/, 'billing can run the job of step 2');
-is(sql($server, "SELECT count(*), zk_fence_once_last('report') = '$tick' FROM report WHERE tick = '$tick'"), '1|t', 'which records its tick with the work');
-is($server->safe_psql('postgres', <<'END'), 1, 'and does its work once if a tick is repeated');
+answer_becomes($server, q{SELECT count(*) FROM cron.job_run_details WHERE end_time IS NULL}, 0, 'the calls end');
+
+my @controls = slurp_file('doc/scheduled-jobs.md') =~ /^- `(zk_job_\w+\('billing'.*?\))`/mg;
+is(scalar @controls, 5, 'the guide lists the controls');
+is(($server->psql('postgres', "SELECT $_"))[0], 0, "$_ runs") foreach @controls;
+
+# The README's first block
+my %readme = named_blocks('README.md');
+like(sql($server, $readme{overview} =~ s/^CALL/SET ROLE runner;\nCALL/mr, 'jobs'), qr/\A(\d+)\n\1\nt\n.+\nnot due\|\z/,
+	'the first screen runs');
+my ($call) = $readme{overview} =~ /^(CALL .*;)/m;
+ok(index($guide{call}, $call) >= 0, 'and its call is that of the guide');
+
+# The procedure of "Recording a tick with its work"
+my %rule = named_blocks('doc/job-rules.md');
+in_bank("CREATE TABLE report (tick timestamptz); GRANT INSERT ON report TO teller; $rule{once}");
+in_bank(q{SELECT zk_job_schedule('report', '1 day', max_delay => '1 day', first_at => now() - interval '25 h')});
+my $report = "SET ROLE teller;\nCALL zk_job_run_due('report', 'CALL make_report(\$1)')";
+like(in_bank($report), qr/^done\|/, 'an ordinary role can run a job with zk_fence_once');
+is(in_bank(q{SELECT count(*), zk_fence_once_last('report') = max(tick) FROM report}), '1|t', 'which records its tick');
+in_bank($guide{reopen} =~ s/billing/report/gr);
+like(($server->psql('bank', $report))[2], qr/WARNING: +zk_fence_once returns false/, 'a reopened tick causes a WARNING');
+is(in_bank('SELECT count(*) FROM report'), 1, 'and its work is skipped');
+is(in_bank(<<'END'), 1, 'a tick that is repeated does its work once');
 BEGIN;
 SELECT zk_xact_lock_acquire('report') \gset
 CALL make_report(now());
@@ -218,25 +145,18 @@ SELECT count(*) FROM report WHERE tick = now();
 ROLLBACK
 END
 
-# The table of controls
-my @controls = slurp_file('doc/scheduled-jobs.md') =~ /\[`(zk_job_\w+\('report'.*?\))`\]/g;
-is(scalar @controls, 5, 'the guide lists the controls');
-is(($server->psql('postgres', "SELECT $_"))[0], 0, "$_ runs") foreach @controls;
+on_trial($_) foreach qw(doc/lock-rules.md doc/fencing-keys.md doc/fencing-remote.md);
 
-# A procedure runs in its target. The two lines that introduce it then work too.
-follow('doc/job-remote.md', result => sub { await_run('settle') });
-my %readme = named_blocks('README.md');
-my %remote = named_blocks('doc/job-remote.md');
-is($remote{'remote-overview'}, $readme{'remote-overview'}, 'the README shows the lines of that guide');
-like($server->safe_psql('postgres', $readme{'remote-overview'} =~ s/^CALL/SET ROLE settler; CALL/mr), qr/^not due\|$/m, 'they run');
+# The block "children" is a job's command, which 815_batches runs.
+on_trial('doc/batches.md', omit => ['children']);
 
-# An existing procedure gets a target, and pg_cron then runs it as the guide's role.
-follow('doc/job-target.md');
+# An existing procedure gets a target, and pg_cron then runs it as the page's role.
+on_trial('doc/job-target.md');
 sql($server, q{SELECT zk_job_add_tick('close')});
 approach_next_minute();
 ok($server->poll_query_until('market', 'SELECT count(*) = 2 FROM takings'), 'pg_cron runs the next tick of that job');
 like(($server->psql('postgres', 'SET ROLE closer; CALL close_day()'))[2], qr/no fencing token for "close"/,
 	"the guard refuses the old scheduler's call");
 
-$_->stop foreach values %node;
+$server->stop;
 done_testing();
