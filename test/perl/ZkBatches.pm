@@ -95,6 +95,10 @@ sub set_up
 	$node->reload;
 	$_->{text} =~ s/\b5440\b/$node->port/ge foreach values %block;
 
+	# The README has created this database.
+	sql($node, 'CREATE DATABASE jobs');
+	sql($node, 'CREATE EXTENSION zklock', 'jobs');
+
 	my $reader = reader_session($node, 'postgres');
 	my $follow = sub { check_output($block{$_}, $reader->query(guide($_)), "block $_") foreach @_ };
 	$follow->(qw(databases source destination servers schedule dry-run run));

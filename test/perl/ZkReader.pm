@@ -16,7 +16,7 @@ use Test::More ();
 use ZkManual qw(blocks_of check_output reader_session);
 use ZkTest;
 
-our @EXPORT_OK = qw(read_page connect_reader reader during_next_block during_sleep);
+our @EXPORT_OK = qw(read_page connect_reader during_sleep);
 
 my %session;    # by the place that a comment names; '' is the session that the page began with
 my ($place, $waiting, $meanwhile);
@@ -29,22 +29,13 @@ sub connect_reader
 	return;
 }
 
-# Returns the session in which the latest block has run.
-sub reader { return $session{$place}[0]; }
-
-# Sets what the reader does in another terminal while the next block runs.
-sub during_next_block
-{
-	($meanwhile) = @_;
-	return;
-}
-
-# The same, for a block that calls pg_sleep on this server.
+# Sets what the reader does in another terminal while the next block calls pg_sleep on this server.
 sub during_sleep
 {
 	my ($node, $action) = @_;
 	my $sleeps = q{SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'};
-	return during_next_block(sub { $node->poll_query_until('postgres', $sleeps) or croak 'no sleep'; $action->() });
+	$meanwhile = sub { $node->poll_query_until('postgres', $sleeps) or croak 'no sleep'; $action->() };
+	return;
 }
 
 # Returns a session for each server that a place stands for.

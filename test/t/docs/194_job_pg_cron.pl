@@ -1,4 +1,4 @@
-# Step 3 of doc/scheduled-jobs.md, with its two files: real pg_cron on two servers runs the job
+# The two scripts of doc/job-target.md: real pg_cron on two servers runs the job
 # as an ordinary role, which logs in to the target with a password. One server starts jobs through
 # libpq, and the other in background workers and in an application's database.
 
@@ -8,7 +8,6 @@ use warnings;
 use File::Basename qw(dirname);
 use PostgreSQL::Test::Utils;
 use Test::More;
-use ZkManual qw(named_blocks);
 use ZkTest;
 
 my $pg_config = $ENV{PGCONFIG} || 'pg_config';
@@ -17,7 +16,7 @@ plan skip_all => 'no pg_cron (package postgresql-NN-cron)' unless -e "$share/ext
 plan skip_all => 'an instrumented server has its own preloaded library' unless ZkTest::Clock->possible;
 
 my $doc = dirname(__FILE__) . '/../../../doc';
-my %block = named_blocks("$doc/scheduled-jobs.md");
+my $state = 'SELECT state, last_tick, next_tick, last_error, last_error_at FROM zk_jobs;';
 
 # Run a file with the command in its header.
 sub run_example
@@ -96,7 +95,7 @@ like($days, qr/^[234]$/, 'the nights within max_delay are billed');
 is("$rows $span", "$days $days", 'each once, without a gap');
 is($amounts, '{10.00}', 'from the orders of that day');
 is(in_target(q{SELECT (tick AT TIME ZONE 'Europe/Berlin')::date = (SELECT max(day) + 1 FROM entry) FROM zk_fence_remote}), 't', 'the target shows the last tick');
-like(sql($_, $block{state} . 'SELECT last_caller FROM zk_jobs'), qr{\Aidle\|[^|]+\|[^|]+\|\|\n[ab]\z}, 'zk_jobs shows the job on ' . $_->name) foreach @servers;
+like(sql($_, $state . 'SELECT last_caller FROM zk_jobs'), qr{\Aidle\|[^|]+\|[^|]+\|\|\n[ab]\z}, 'zk_jobs shows the job on ' . $_->name) foreach @servers;
 like(slurp_file($ledger->logfile), qr/identity="billing" method=scram-sha-256/, 'billing has logged in with its password');
 is(sql($servers[$_], q{SELECT string_agg(subject || ': ' || detail, ' ') FROM zk_check() WHERE status <> 'ok' AND subject ~ '^(job|server)'}, $_ ? 'app' : 'postgres'),
 	'', 'zk_check finds no problem with the job on ' . $servers[$_]->name) foreach 0, 1;
@@ -135,7 +134,7 @@ like(sql($servers[0], $recipe{'job-state'}), qr/^failing\|.*42501/, 'the state s
 sql($servers[0], $recipe{'skip-tick'});
 like(call_as_billing(), qr/^not due\|/, 'the tick is given up');
 
-like(sql($servers[0], $block{'add-night'} . $block{state}), qr{\A(.+)\nidle\|[^|]*\|\1\|}, 'the page requests an additional run');
+like(sql($servers[0], q{SELECT zk_job_add_tick('billing/nightly');} . $state), qr{\A(.+)\nidle\|[^|]*\|\1\|}, 'an additional run can be requested');
 
 sql($servers[0], <<'END');
 UPDATE cron.job_run_details SET end_time = end_time - interval '8 days' WHERE runid = 1;

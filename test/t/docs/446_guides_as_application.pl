@@ -1,4 +1,4 @@
-# The transactions of doc/usage.md and doc/fencing.md work for an ordinary role with only the grants that those
+# The transactions of the pages on locks and fencing work for an ordinary role with only the grants that those
 # pages name. Each one that can wait also runs behind another holder, directly and inside a function.
 
 use strict;
@@ -22,11 +22,10 @@ END
 unlink $node->data_dir . '/pg_hba.conf';
 $node->append_conf('pg_hba.conf', "local all all trust\nhost all all 127.0.0.1/32 scram-sha-256");
 $node->reload;
-sql($node, $_) foreach 'CREATE ROLE app LOGIN', 'CREATE DATABASE books';
+sql($node, $_) foreach map { "CREATE DATABASE $_" } qw(bank books);
 
-sub as_app { my ($database) = @_; return ZkTest::Session->new($node, user => 'app', database => $database); }
+sub as_app { my ($database) = @_; return ZkTest::Session->new($node, user => 'teller', database => $database); }
 sub states { my ($printed) = @_; return join ' ', $printed =~ /(?:ERROR|WARNING):  (\w{5})/g; }
-sub grant_of { my ($page) = @_; return (slurp_file($page) =~ /`(SELECT zk_grant\('app'.*?)`/)[0]; }
 
 sub wait_for_request
 {
@@ -69,56 +68,64 @@ sub works_behind
 	return;
 }
 
-# usage.md, in its order. A superuser creates the function, and breaks the lock.
-sql($node, grant_of('doc/usage.md'));
-my %session = map { ($_ => as_app('postgres')) } qw(A B);
+# usage.md and lock-rules.md, in their order. A superuser creates the objects, and breaks the lock.
+# 680_guides has the block that needs a stopped coordinator.
+my %usage = named_blocks('doc/usage.md', 'doc/lock-rules.md');
+sql($node, $usage{sample}, 'bank');
+my %session = map { ($_ => as_app('bank')) } qw(A B);
 my %expected = (timeout => '55P03', lost => 'ZK001', 'deadlock-4' => '40P01');
-foreach my $block (blocks_of('doc/usage.md'))
+foreach my $block (map { blocks_of("doc/$_.md") } qw(usage lock-rules))
 {
 	my ($name, $text) = @$block{qw(name text)};
+	next if $name eq 'database' || $name eq 'sample';
+	$text = 'ROLLBACK' if $name eq 'abort';
 	my $session = $session{ $text =~ /\A-- Session B/ ? 'B' : 'A' };
-	sql($node, $1) if $text =~ s/^(CREATE FUNCTION.*\$\$;|SELECT zk_lock_break.*)//ms;
+	sql($node, $1, 'bank') if $text =~ s/^(CREATE FUNCTION.*\$\$;|SELECT zk_lock_break.*)//ms;
 	next if $name eq 'break';
 	is(states($session->wait), '', 'deadlock-3 gets its lock') if $name eq 'deadlock-6';
 	$session->send($text);
 	next if $name eq 'deadlock-3' && wait_for_request();
-	is(states($session->wait), $expected{$name} // '', "usage.md: $name");
+	is(states($session->wait), $expected{$name} // '', "locks: $name");
 }
 $_->quit foreach values %session;
 
-my %usage = named_blocks('doc/usage.md');
-works_behind('postgres', $_, work_of($usage{first}), $usage{$_}) foreach qw(first backend before-loss);
-works_behind('postgres', $_, work_of($usage{$_}), $usage{$_}) foreach qw(deadlock-1 several downgrade);
+works_behind('bank', $_, work_of($usage{first}), $usage{$_}) foreach qw(first backend working);
+works_behind('bank', $_, work_of($usage{$_}), $usage{$_}) foreach qw(before-loss deadlock-1 several downgrade);
 my ($permit) = split /\n/, $usage{semaphore};
-my @exports = map { as_app('postgres') } 1, 2;
+my @exports = map { as_app('bank') } 1, 2;
 $_->query($permit) foreach @exports;
-works_behind('postgres', 'semaphore', $permit, $usage{semaphore});
+works_behind('bank', 'semaphore', $permit, $usage{semaphore});
 $_->quit foreach @exports;
-is(states(behind_holder('postgres', $usage{'before-loss'}, 'COMMIT', $usage{wait})), '', 'zk_lock_wait waits');
-my $caller = as_app('postgres');
+is(states(behind_holder('bank', $usage{'before-loss'}, 'COMMIT', $usage{wait})), '', 'zk_lock_wait waits');
+my $caller = as_app('bank');
 is(states($caller->query(in_function($usage{wait}))), '42601', 'PL/pgSQL needs a variable for its token');
 
-# fencing.md. The application has the usual privileges on its own tables.
-my %guide = named_blocks('doc/fencing.md');
-is(grant_of('README.md'), grant_of('doc/fencing.md'), "the README's grant is that of the guide");
-sql($node, $_, 'books') foreach @guide{qw(guarded-table orders accounts role)}, grant_of('README.md');
-sql($node, 'GRANT SELECT, INSERT, UPDATE ON journal, orders, account TO app', 'books');
-sql($node, $guide{'remote-import'} =~ s/5440/$node->port/er =~ s/CURRENT_USER/app/r =~ s/^IMPORT.*//mr);
-sql($node, join "\n", $guide{'remote-import'} =~ /^((?:CREATE USER|IMPORT).*)/mg);
-sql($node, slurp_file('doc/fencing.md') =~ /`(GRANT USAGE.*?)`/);
+# The pages on fencing. The application has the usual privileges on its own tables.
+my %guide = named_blocks(map { "doc/$_.md" } qw(fencing fencing-keys fencing-remote));
+sql($node, "TRUNCATE invoice; $guide{guard}", 'bank');
+sql($node, $_, 'books') foreach @guide{qw(guarded-table orders accounts role)};
+sql($node, q{SELECT zk_grant('teller', 'job'), zk_grant('teller', 'fence')}, 'books');
+sql($node, 'GRANT SELECT, INSERT, UPDATE ON orders, account TO teller', 'books');
+sql($node, $guide{'remote-import'} =~ s/5440/$node->port/er =~ s/CURRENT_USER/teller/r =~ s/^IMPORT.*//mr, 'bank');
+sql($node, join("\n", $guide{'remote-import'} =~ /^((?:CREATE USER|IMPORT).*)/mg), 'bank');
+sql($node, (slurp_file('doc/fencing-remote.md') =~ /`(GRANT USAGE.*?)`/)[0] =~ s/\bapp\b/teller/gr, 'bank');
 
-my @local = qw(no-token same-database second-holder stale present-first tenant-write transfer);
-my @remote = qw(remote-present result);
-my @for_superuser = qw(database guarded-table mark orders accounts role other-database remote-import);
-is_deeply([ sort keys %guide ], [ sort @local, @remote, @for_superuser ], 'this file knows each block of the guide');
+my @in_bank = qw(no-token present-first two-holders second-holder stale remote-present result);
+my @by_key = qw(tenant-write transfer);
+my @for_superuser =
+  qw(guard key-database key-extension orders accounts database guarded-table role other-database remote-import);
+is_deeply([ sort keys %guide ], [ sort @in_bank, @by_key, @for_superuser ], 'this file knows each block of the pages');
 my $app = as_app('books');
 %expected = ('no-token' => 'ZK004', stale => 'ZK002 25P02');
-is(states($app->query($guide{$_})), $expected{$_} // '', "fencing.md: $_") foreach @local;
-is(states($caller->query($guide{$_})), '', "fencing.md: $_") foreach @remote;
+is(states($caller->query($guide{$_})), $expected{$_} // '', "fencing: $_") foreach @in_bank;
+is(states($app->query($guide{$_})), '', "fencing: $_") foreach @by_key;
 
-works_behind('books', $_, work_of($guide{$_}), $guide{$_}) foreach qw(same-database present-first tenant-write);
+works_behind('bank', $_, work_of($guide{$_}), $guide{$_}) foreach qw(present-first remote-present);
+is($caller->query('SELECT count(*) FROM invoice WHERE account = 1'), 1, 'present-first is safe to repeat');
+my $unchecked = $guide{'present-first'} =~ s/^SELECT zk_fence_check.*//mr;
+works_behind('bank', 'a write without the check', work_of($unchecked), $unchecked);
+works_behind('books', 'tenant-write', work_of($guide{'tenant-write'}), $guide{'tenant-write'});
 works_behind('books', 'transfer', 'SELECT transfer(2, 1, 1)', $guide{transfer});
-works_behind('postgres', 'remote-present', work_of($guide{'remote-present'}), $guide{'remote-present'});
 is(states($app->query("SELECT transfer($_)")), 'P0001', "transfer($_) is refused")
   foreach '1, 2, 99', '1, 3, 1', '1, 2, -1', '1, 1, 1';
 is($app->query('SELECT balance FROM account ORDER BY id'), "52\n148", 'each committed transfer counts once');

@@ -15,7 +15,7 @@ use ZkTest;
 # The test framework sets it, and a restore needs the programs' own names.
 delete local $ENV{PGAPPNAME};
 
-my %block = named_blocks('doc/fencing.md', 'doc/fencing-rules.md');
+my %block = named_blocks('doc/fencing-keys.md', 'doc/fencing-rules.md');
 $block{tr/_/-/r} = slurp_file("doc/examples/$_.sql") foreach qw(keys_in_chunks truncate_guards);
 my $zk = coordinator(tick => 2000)->start;
 my $node = zk_server('a', $zk, conf => "zklock.session_timeout = 40s\nzklock.new_directories_per_second = 0");

@@ -8,7 +8,7 @@ use warnings;
 use PostgreSQL::Test::Utils;
 use Test::More;
 use ZkManual qw(named_blocks output_pattern);
-use ZkReader qw(reader during_sleep);
+use ZkReader qw(during_sleep);
 use ZkTest;
 use ZkTrial qw(start_trial on_trial password_file);
 
@@ -32,6 +32,7 @@ $clock->shift_by($shift);
 local $ENV{PGTZ} = 'UTC';
 
 my ($server, $zk) = start_trial($clock);
+sql($server, $_) foreach q{ALTER SYSTEM SET log_line_prefix = '%m [%p] %e '}, 'SELECT pg_reload_conf()';
 my %guide = named_blocks('doc/scheduled-jobs.md');
 
 sub in_bank { my ($query) = @_; return sql($server, $query, 'bank'); }
@@ -56,6 +57,7 @@ sub await_calls
 
 on_trial('doc/usage.md', database => 'bank',
 	before => { abort => sub { during_sleep($server, sub { $zk->stop_node(1) }) } });
+like(log_since($server, 0), qr/ZK001 ERROR: +lock "billing" is lost/, 'the abort has the SQLSTATE that the page names');
 $zk->start_node(1);
 on_trial('doc/fencing.md', database => 'bank');
 is(in_bank('SELECT account FROM invoice ORDER BY 1'), "1\n2", 'each account has one invoice');

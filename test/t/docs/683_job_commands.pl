@@ -118,16 +118,16 @@ is(balances(), '20|3000', 'and it does its work');
 is(problems('pg2'), '', 'zk_check() accepts the job');
 is(sql($ledger, q{SELECT detail FROM zk_check() WHERE status <> 'ok'}), '', 'and the guard');
 
-# The query of doc/scheduled-jobs.md shows a disabled entry, and its remedy works.
+# The query of doc/scheduled-jobs.md shows a disabled entry, and the remedy of doc/job-rules.md works.
 my %linked = named_blocks('doc/scheduled-jobs.md');
-my ($enable) = slurp_file('doc/scheduled-jobs.md') =~ /`(SELECT cron\.alter_job.* = )/;
+my ($enable) = slurp_file('doc/job-rules.md') =~ /`(SELECT cron\.alter_job.* = )/;
 sql($node{pg2}, $enable =~ s/true/false/r . q{'billing'});
 like(sql($node{pg2}, $linked{calls}), qr/^billing\|disabled/, 'a disabled entry does not show its last success');
 sql($node{pg2}, $enable . q{'billing'});
 answer_becomes($node{pg2}, $linked{calls}, qr/^billing\|succeeded/, 'an enabled one does');
 
 # The purge of pg_cron's log
-sql($node{pg2}, $linked{'purge-calls'} =~ s/billing/app/gr);
+sql($node{pg2}, $linked{'purge-calls'} =~ s/runner/app/gr);
 sql($node{pg2}, q{UPDATE cron.job_run_details SET end_time = '2000-01-01'});
 sql($node{pg2}, sql($node{pg2}, q{SELECT 'SET ROLE ' || username || ';' || command FROM cron.job WHERE jobname = 'purge'}));
 is(sql($node{pg2}, q{SELECT count(*) FROM cron.job_run_details WHERE end_time = '2000-01-01'}), 0,

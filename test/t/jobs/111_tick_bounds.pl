@@ -8,7 +8,7 @@
 #
 # ZKLOCK_TICK_SECONDS (default 20) is how long.
 #
-# Then doc/examples/nightly.sql, as it stands there, with a server that is killed at it.
+# Then a nightly script that calls zk_fence_once through dblink, with a server that is killed at it.
 
 use strict;
 use warnings;
@@ -211,24 +211,34 @@ is($more, 0, 'a_tick_committed_twice: zk_fence_once');
 is(left_out('ledger', $last), 0, 'and none is left out');
 cmp_ok($once, '>', $seconds / 2, 'there were enough');
 
-# nightly.sql: three servers begin the night, and the one that is at it dies before it has committed.
+# The script: three servers begin the night, and the one that is at it dies before it has committed.
 $_->set(0) foreach values %clock;
-my $nightly = slurp_file('doc/examples/nightly.sql');
-$nightly =~ s/host=ledger\.example dbname=accounts/host=$host port=$port dbname=postgres/ or die 'no server in it';
-$nightly =~ s/INSERT INTO ledger VALUES \(.*?\)/INSERT INTO work VALUES ('nightly', now(), 'done')/ or die 'no work in it';
+my $nightly = <<'END' =~ s/TARGET/host=$host port=$port dbname=postgres/r;
+BEGIN;
+SELECT zk_xact_lock_acquire('billing/nightly', timeout => '1 h') AS token \gset
+SELECT dblink_connect('accounts', 'TARGET');
+SELECT dblink_exec('accounts', 'BEGIN');
+SELECT * FROM dblink('accounts', format('SELECT zk_fence_once(%L, %L, %s)',
+	'billing/nightly', date_trunc('day', now(), 'UTC'), :token)) AS t (mine boolean) \gset
+\if :mine
+SELECT dblink_exec('accounts', $$INSERT INTO work VALUES ('nightly', now(), 'done')$$);
+\endif
+SELECT dblink_exec('accounts', 'COMMIT');
+COMMIT;
+END
 my ($work) = $nightly =~ /^(.*)^SELECT dblink_exec\('accounts', 'COMMIT'\);$/ms or die 'no COMMIT in it';
 sub nights { return $ledger->safe_psql('postgres', q{SELECT count(*) FROM work WHERE job = 'nightly'}); }
 my %at = map { $_ => ZkTest::Session->new($node{$_}) } keys %node;
-unlike($at{a}->query($work), qr/ERROR/, 'nightly.sql: the first server is at it');
+unlike($at{a}->query($work), qr/ERROR/, 'the script: the first server is at it');
 $at{$_}->send($nightly) foreach qw(b c);
-ok(defined poll_until(sub { !grep { $node{$_}->safe_psql('postgres', q{SELECT state FROM zk_locks WHERE name = 'billing/nightly'}) ne 'waiting' } qw(b c) }), 'nightly.sql: the others wait');
-is(nights(), 0, 'nightly.sql: nothing is committed');
+ok(defined poll_until(sub { !grep { $node{$_}->safe_psql('postgres', q{SELECT state FROM zk_locks WHERE name = 'billing/nightly'}) ne 'waiting' } qw(b c) }), 'the script: the others wait');
+is(nights(), 0, 'the script: nothing is committed');
 $node{a}->stop('immediate');
-unlike($at{$_}->wait // 'ERROR: no answer', qr/ERROR/, "nightly.sql: $_ ends without an error") foreach qw(b c);
+unlike($at{$_}->wait // 'ERROR: no answer', qr/ERROR/, "the script: $_ ends without an error") foreach qw(b c);
 is(nights(), 1, 'a_night_that_nobody_does: one of them does it, and the other one does not');
 $at{$_}->quit foreach keys %at;
-unlike(ZkTest::Session->new($node{b})->query($nightly), qr/ERROR/, 'nightly.sql: whoever comes later');
-is(nights(), 1, 'nightly.sql: finds it done');
+unlike(ZkTest::Session->new($node{b})->query($nightly), qr/ERROR/, 'the script: whoever comes later');
+is(nights(), 1, 'the script: finds it done');
 
 $node{$_}->stop foreach qw(b c);
 $ledger->stop;

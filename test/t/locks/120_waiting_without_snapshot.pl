@@ -137,7 +137,7 @@ $wire->close;
 	like($waiter->wait, qr/sees 1$/m, 'what_the_last_holder_committed_is_visible_after_call');
 }
 
-my ($example) = slurp_file('doc/usage.md') =~ /^```sql wait\n(.*?)^```$/ms;
+my ($example) = slurp_file('doc/lock-rules.md') =~ /^```sql wait\n(.*?)^```$/ms;
 like($holder->query($example // 'no example'), qr/^\d+$/, 'the example of the documentation');
 
 # ---------------------------------------------------------------------

@@ -187,9 +187,9 @@ $one->query('SELECT zk_lock_release_all()');
 	is($one->query('SELECT zk_lock_release_all()'), 3, 'and holds each once');
 }
 
-# As doc/usage.md has it
+# As doc/lock-rules.md has it
 {
-	my ($example) = slurp_file('doc/usage.md') =~ /^```sql several\n(.*?)^```$/ms;
+	my ($example) = slurp_file('doc/lock-rules.md') =~ /^```sql several\n(.*?)^```$/ms;
 	like($one->query($example // 'no example'), qr/^\{\d+,\d+\}$/, 'the example of the documentation');
 	$one->query('SELECT zk_lock_release_all()');
 }
