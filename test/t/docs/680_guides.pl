@@ -90,8 +90,8 @@ my ($call_here) = $guide{here} =~ /^(CALL .*)/m;
 like(in_bank("SET ROLE teller; \n$call_here"), qr/^done\|/, 'an ordinary role runs the job in its own database');
 is(in_bank('CALL add_up(now()); SELECT count(*), min(amount) FROM daily_total'), '3|107', 'which is safe to repeat too');
 
-# In a target in UTC, both of these ticks have the date of March 29.
-is(in_bank(<<'END'), "2025-03-28\n2025-03-29\n2025-03-30", 'no day is skipped or repeated when the clocks change');
+# In Helsinki, summer time begins after the tick of March 30. The next tick has that date too in UTC.
+is(in_bank(<<'END'), "2025-03-28\n2025-03-29\n2025-03-30", 'no day is billed twice when the clocks change');
 BEGIN;
 SELECT zk_xact_lock_acquire('billing') \gset
 SELECT format('CALL bill(%L)', tick) FROM zk_schedule_ticks('0 2 * * *', 'Europe/Helsinki', '2025-03-28 12:00Z', 3) tick \gexec
