@@ -16,7 +16,7 @@ use Test::More ();
 use ZkManual qw(blocks_of check_output reader_session);
 use ZkTest;
 
-our @EXPORT_OK = qw(read_page connect_reader during_sleep);
+our @EXPORT_OK = qw(read_page connect_reader disconnect_reader during_sleep);
 
 my %session;    # by the place that a comment names; '' is the session that the page began with
 my ($place, $waiting, $meanwhile);
@@ -26,6 +26,14 @@ sub connect_reader
 {
 	my ($node, $database) = @_;
 	$session{''} = [ reader_session($node, $database) ];
+	return;
+}
+
+# Ends all sessions. The next block opens its own again.
+sub disconnect_reader
+{
+	$_->quit foreach map { @$_ } values %session;
+	%session = ();
 	return;
 }
 
@@ -98,8 +106,7 @@ sub read_page
 		  foreach @{ $session{$place} //= open_place($setting) };
 	}
 	Test::More::is_deeply([ keys %before, keys %omitted ], [], "$page has the blocks that this test names");
-	$_->quit foreach map { @$_ } values %session;
-	%session = ();
+	disconnect_reader();
 	return;
 }
 

@@ -15,20 +15,17 @@ use Exporter 'import';
 use IPC::Run ();
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils ();
-use ZkReader qw(read_page connect_reader);
+use ZkReader qw(read_page connect_reader disconnect_reader);
 use ZkTest;
 
-our @EXPORT_OK = qw(start_trial on_trial password_file);
+our @EXPORT_OK = qw(start_trial on_trial);
 
-my $home = PostgreSQL::Test::Utils::tempdir();
-my ($zk, $clock, @servers);
-
-sub password_file { return "$home/.pgpass"; }
+my ($home, $zk, $clock, @servers);
 
 sub control
 {
 	my ($action) = @_;
-	local %ENV = (%ENV, PGPASSFILE => password_file(), $clock ? $clock->environment : ());
+	local %ENV = (%ENV, PGPASSFILE => "$home/.pgpass", $clock ? $clock->environment : ());
 	$servers[0]->$action;
 	return '';
 }
@@ -72,7 +69,7 @@ my @commands = (
 	[ qr/^pg_createcluster 17 locks --port 5440 --start(.*)/, \&create_cluster ],
 	[ qr/^pg_dropcluster --stop 17 locks$/, sub { return '' } ],    # the test stops it at its end
 	[ qr/^pg_conftool 17 locks set (\w+) '(.*)'$/, \&configure ],
-	[ qr/^pg_ctlcluster 17 locks (restart)$/, \&control ],
+	[ qr/^pg_ctlcluster 17 locks restart$/, sub { disconnect_reader(); return control('restart') } ],
 	[ qr/^su - postgres -c 'psql -p 5440 (\w+)'\z/, sub { connect_reader($servers[0], $_[0]); return '' } ],
 	[ qr/^su - postgres -c '(.*)' <<'END'\n((?s:.*))^END$/m, \&as_postgres ],
 	[ qr/^su - postgres -c (['"])(.*)\1$/, sub { return as_postgres($_[1]) } ]);
@@ -107,6 +104,7 @@ sub on_trial
 sub start_trial
 {
 	($clock) = @_;
+	$home = PostgreSQL::Test::Utils::tempdir();
 	on_trial('README.md', omit => [ 'overview', on_etcd() ? 'zookeeper' : 'etcd' ]);
 	return ($servers[0], $zk);
 }

@@ -10,7 +10,7 @@ use Test::More;
 use ZkManual qw(named_blocks output_pattern);
 use ZkReader qw(during_sleep);
 use ZkTest;
-use ZkTrial qw(start_trial on_trial password_file);
+use ZkTrial qw(start_trial on_trial);
 
 my $pg_config = $ENV{PGCONFIG} || 'pg_config';
 chomp(my $share = `$pg_config --sharedir`);
