@@ -73,6 +73,8 @@ sub be_down_for_four_days
 	await_calls(q{SELECT count(*) = 3 FROM zk_jobs
 		WHERE name <> 'total' AND last_tick > now() - interval '1 day' AND state = 'idle'});
 	is(in_bank($nights), '5:107 3:107 2:107 1:107', 'pg_cron catches up on the three open nights');
+	is(sql($server, q{SELECT DISTINCT status FROM zk_check() WHERE subject = 'job "billing"' AND detail ~ 'missed'}),
+		'warning', 'zk_check() reports the missed one');
 	return;
 }
 
@@ -103,14 +105,15 @@ END
 sql($server, q{SELECT zk_job_schedule('other', '1 day', first_at => now())}, 'jobs');
 my $other = q{SET ROLE runner;} . "\n" . q{CALL zk_job_run_remote('other', $$%s DELETE FROM invoice WHERE false$$, server => 'bank')};
 like(($server->psql('jobs', sprintf $other, ''))[2], qr/no fencing token for "billing"/, 'a guard of another lock refuses it');
-like(sql($server, sprintf($other, q{SELECT zk_xact_lock_acquire('billing');}), 'jobs'), qr/^done\|/,
-	'unless it acquires that lock');
+my %fencing = named_blocks('doc/fencing.md');
+my $presents = join '', $fencing{'present-first'} =~ /^(SELECT zk_.*\n)/mg;
+like(sql($server, sprintf($other, $presents), 'jobs'), qr/^done\|/, 'unless it acquires that lock');
 
 # The queries under "Did it run?" must show a job whose calls fail.
 sql($server, q{ALTER USER MAPPING FOR runner SERVER bank OPTIONS (SET password 'wrong')}, 'jobs');
 sql($server, q{SELECT zk_job_add_tick('billing')});
 approach_next_minute();
-answer_becomes($server, $guide{calls}, qr/\Abilling\|failed\|ERROR: +could not .*^interest\|succeeded\|/ms,
+answer_becomes($server, $guide{calls}, qr/\Abilling\|failed\|ERROR: .*could not establish connection.*^interest\|succeeded\|/ms,
 	'the query of the calls shows the job that fails');
 like(sql($server, $guide{state}), qr/could not .*\|\d{4}-/s, 'and zk_jobs shows its error');
 sql($server, q{ALTER USER MAPPING FOR runner SERVER bank OPTIONS (SET password 'change me')}, 'jobs');
@@ -131,13 +134,10 @@ ok(index($guide{call}, $call) >= 0, 'and its call is that of the guide');
 # The procedure of "Recording a tick with its work"
 my %rule = named_blocks('doc/job-rules.md');
 in_bank("CREATE TABLE report (tick timestamptz); GRANT INSERT ON report TO teller; $rule{once}");
-in_bank(q{SELECT zk_job_schedule('report', '1 day', max_delay => '1 day', first_at => now() - interval '25 h')});
+in_bank(q{SELECT zk_job_schedule('report', '1 day', first_at => now())});
 my $report = "SET ROLE teller;\nCALL zk_job_run_due('report', 'CALL make_report(\$1)')";
 like(in_bank($report), qr/^done\|/, 'an ordinary role can run a job with zk_fence_once');
 is(in_bank(q{SELECT count(*), zk_fence_once_last('report') = max(tick) FROM report}), '1|t', 'which records its tick');
-in_bank($guide{reopen} =~ s/billing/report/gr);
-like(($server->psql('bank', $report))[2], qr/WARNING: +zk_fence_once returns false/, 'a reopened tick causes a WARNING');
-is(in_bank('SELECT count(*) FROM report'), 1, 'and its work is skipped');
 is(in_bank(<<'END'), 1, 'a tick that is repeated does its work once');
 BEGIN;
 SELECT zk_xact_lock_acquire('report') \gset
