@@ -122,6 +122,18 @@ events_of_plan(const ModifyTable *plan)
 	return events;
 }
 
+static inline Oid
+named_table(const ModifyTableState *modify)
+{
+	return exec_rt_fetch(((ModifyTable *) modify->ps.plan)->nominalRelation, modify->ps.state)->relid;
+}
+
+static inline bool
+plans_only(const ModifyTableState *modify, Oid table)
+{
+	return modify->mt_nrels == 1 && RelationGetRelid(modify->resultRelInfo->ri_RelationDesc) == table;
+}
+
 static void
 begin_node(PlanState *node)
 {
@@ -134,19 +146,19 @@ begin_node(PlanState *node)
 		begin_node(list_nth(((CustomScanState *) node)->custom_ps, i));
 	if (!IsA(node, ModifyTableState))
 		return;
-	named = exec_rt_fetch(((ModifyTable *) node->plan)->nominalRelation, node->state)->relid;
+	named = named_table(modify);
 	events = events_of_plan((ModifyTable *) node->plan);
 	if (zkl_is_child(named))
 		zkl_inherited_check_named(named, events);
-	if (modify->mt_nrels == 1 && RelationGetRelid(modify->resultRelInfo->ri_RelationDesc) == named)
+	if (plans_only(modify, named))
 		return;
 	watch_rows(modify, named);
 	for (int i = 0; zkl_nholds > 0 && i < modify->mt_nrels; i++)
 		zkl_inherited_check_planned(RelationGetRelid(modify->resultRelInfo[i].ri_RelationDesc), named, events);
 }
 
-void
-zkl_writes_begin_query(const QueryDesc *query)
+static pg_noinline void
+begin_nodes(const QueryDesc *query)
 {
 	const List *others = query->estate->es_auxmodifytables;
 
@@ -154,6 +166,17 @@ zkl_writes_begin_query(const QueryDesc *query)
 		begin_node(query->planstate);
 	for (int i = 0; i < list_length(others); i++)
 		begin_node(list_nth(others, i));
+}
+
+/* Each write on the server calls this and zkl_writes_end_query, so both return early for an ordinary table. */
+void
+zkl_writes_begin_query(const QueryDesc *query)
+{
+	const ModifyTableState *modify = (ModifyTableState *) query->planstate;
+
+	if (!IsA(modify, ModifyTableState) || query->estate->es_auxmodifytables != NIL ||
+		!plans_only(modify, named_table(modify)) || zkl_is_child(named_table(modify)))
+		begin_nodes(query);
 }
 
 /* A scan that modifies its foreign table by itself returns no rows. It counts unless it was pruned. */
@@ -193,8 +216,8 @@ end_watch(Watch *watch)
 	}
 }
 
-void
-zkl_writes_end_query(const QueryDesc *query)
+static pg_noinline void
+end_nodes(const QueryDesc *query)
 {
 	const List *routed = query->estate->es_tuple_routing_result_relations;
 	dlist_iter	each;
@@ -214,6 +237,13 @@ zkl_writes_end_query(const QueryDesc *query)
 		if (watch->modify->ps.state == query->estate)
 			end_watch(watch);
 	}
+}
+
+void
+zkl_writes_end_query(const QueryDesc *query)
+{
+	if (query->estate->es_tuple_routing_result_relations != NIL || !dlist_is_empty(&watches))
+		end_nodes(query);
 }
 
 /* Returns how often this backend has locked the table for a write. */
