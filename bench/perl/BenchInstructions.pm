@@ -21,6 +21,9 @@ use constant STATEMENTS => 1000;
 
 my $work = $ENV{ZKLOCK_WORK};
 my $marker = "SELECT pg_backend_pid()\n";
+# These functions are not counted. The first flushes once a second, so its work depends on the load. That of the
+# others depends on the layout of the heap, and varies by 250 instructions with the server's directory alone.
+my @uncounted = ((map { "--toggle-collect=$_" } qw(pgstat_report_stat malloc free)), '--collect-atstart=yes');
 my $setup = <<'END';
 CREATE TABLE t (id int PRIMARY KEY, n int)
 INSERT INTO t SELECT i, 0 FROM generate_series(1, 10000) i
@@ -74,10 +77,8 @@ sub count_instructions
 	};
 	my $sql = join '', $prepare, $marker, (map { $repeat->($_, 20) } @statements), $marker, $marker,
 	  map { $repeat->($_, STATEMENTS) . $marker } @statements;
-	# pgstat_report_stat() is not counted: it flushes once a second, so its work depends on the load.
 	run_single($sql, 'valgrind', '--tool=callgrind', '--dump-before=pg_backend_pid', "--callgrind-out-file=$profile",
-		'--toggle-collect=pgstat_report_stat', '--collect-atstart=yes',
-		@postgres, '-D', $data, '-c', 'shared_preload_libraries=' . ($preloaded ? 'zklock' : ''), 'postgres');
+		@uncounted, @postgres, '-D', $data, '-c', 'shared_preload_libraries=' . ($preloaded ? 'zklock' : ''), 'postgres');
 	BenchServer::command('rm', '-rf', $data);
 
 	my ($empty, @totals) = map { BenchServer::slurp("$profile.$_") =~ /^totals: (\d+)/m ? $1 : die "callgrind wrote no profile $_\n" }
@@ -94,7 +95,7 @@ sub count_locked_transaction
 	my ($program, $profile) = map { "$work/locked-$_" } qw(postgres profile);
 	open my $out, '>', $program or die "$program: $!";
 	print {$out} "#!/bin/sh\nexec valgrind --tool=callgrind --dump-before=pg_backend_pid --callgrind-out-file=$profile.%p ",
-	  '--toggle-collect=pgstat_report_stat --collect-atstart=yes ', ($bin ? "$bin/" : ''), qq{postgres "\$@"\n};
+	  "@uncounted ", ($bin ? "$bin/" : ''), qq{postgres "\$@"\n};
 	close $out or die "$program: $!";
 	chmod 0755, $program;
 

@@ -28,7 +28,8 @@ sub section_instructions
 	explain($heading,
 		'Counted with `valgrind --tool=callgrind` in single-user mode, with and without zklock in '
 		  . '`shared_preload_libraries`. Each figure is the mean of ' . number(STATEMENTS) . ' statements, each in its own transaction, '
-		  . "on PostgreSQL $postgres with gcc $compiler on " . (POSIX::uname())[4] . '. The periodic flush of statistics is left out.');
+		  . "on PostgreSQL $postgres with gcc $compiler on " . (POSIX::uname())[4] . '. The periodic flush of statistics is left out, '
+		  . 'and so are `malloc` and `free`, whose work depends on the layout of the heap.');
 	return;
 }
 
