@@ -104,7 +104,8 @@ foreach my $process (sort keys %processes)
 	# what a fortieth or one run of the allocator's pages may be
 	my $allowed = $early / 40 > 128 ? $early / 40 : 128;
 	cmp_ok($late - $early, '<=', $allowed, "$process: $early kB after half of the cycles, $late kB at the end");
-	is($fds{$process}[-1], $fds{$process}[1], "$process: no more files are open");
+	# A backend can have fewer, because PostgreSQL closes a table's files when autovacuum changes the table.
+	cmp_ok($fds{$process}[-1], '<=', $fds{$process}[1], "$process: no more files are open");
 }
 is(worker_of($node), $worker, 'it was the same worker all the time');
 
