@@ -10,6 +10,9 @@
  * - A node that updates or deletes remembers the table of its last row. This file looks at that between two rows.
  * - COPY hides its executor, but locks each partition when it routes the first row there.
  *
+ * A move must know whether a trigger has changed a foreign table, so this file also sets zkl_has_foreign_write for
+ * the descendants that a statement updates or deletes from. written.c sets it for all other writes.
+ *
  * Copyright (c) 2026, zklock developers
  *
  *-------------------------------------------------------------------------
@@ -32,6 +35,7 @@
 #include "backend/fence/writes.h"
 #include "backend/holds.h"
 #include "common/compat.h"
+#include "common/settings.h"
 
 /* A node that can update or delete rows of other tables than the named one. It is in its query's memory. */
 typedef struct Watch
@@ -42,6 +46,7 @@ typedef struct Watch
 	Oid			named;
 	ExecProcNodeMtd next_row;	/* of the node's input */
 	bool		has_row;
+	bool		has_direct_rows;	/* a foreign scan has modified some */
 	double		updated;		/* the counts of MERGE before that row */
 	double		deleted;
 	int			events[FLEXIBLE_ARRAY_MEMBER];	/* for each result relation */
@@ -70,6 +75,7 @@ next_watched_row(PlanState *input)
 {
 	Watch	   *watch = dlist_head_element(Watch, link, &watches);
 	const ModifyTableState *modify;
+	uint64		processed = input->state->es_processed;
 	TupleTableSlot *row;
 
 	while (outerPlanState(watch->modify) != input)
@@ -83,6 +89,7 @@ next_watched_row(PlanState *input)
 	watch->deleted = modify->mt_merge_deleted;
 	row = watch->next_row(input);
 	watch->has_row = !TupIsNull(row);
+	watch->has_direct_rows |= input->state->es_processed != processed;
 	return row;
 }
 
@@ -211,8 +218,15 @@ end_watch(Watch *watch)
 		/* Once a row has moved, any updated one may have left its table. */
 		if ((events & TRIGGER_TYPE_UPDATE) != 0 && has_moved)
 			events |= TRIGGER_TYPE_DELETE;
-		if (events != 0)
-			zkl_inherited_check_changed(RelationGetRelid(target->ri_RelationDesc), watch->named, events);
+		if (events == 0)
+			continue;
+
+		/* A scan reports how many rows it has modified, except in a WITH. */
+		if (target->ri_usesFdwDirectModify)
+			zkl_has_foreign_write |= watch->has_direct_rows || !modify->canSetTag || target->ri_BatchSize > 0;
+		else
+			zkl_has_foreign_write |= target->ri_FdwRoutine != NULL;
+		zkl_inherited_check_changed(RelationGetRelid(target->ri_RelationDesc), watch->named, events);
 	}
 }
 
