@@ -87,6 +87,14 @@ is(needs(q{DELETE FROM sale WHERE region = 1 AND zk_xact_lock_acquire('1') > 0})
 is(needs(q{CREATE OR REPLACE TRIGGER guard BEFORE DELETE ON one EXECUTE FUNCTION zk_fence_guard('1');} . $_->[0]), $_->[1], "a guard for DELETE: $_->[0]")
   foreach [ 'EXECUTE move (1, 3)', '1' ], [ 'EXECUTE change (1)', '' ];
 
+# A plan also has tables that it leaves unchanged. Their guards must not refuse a holder that has no token for them.
+my $reader = q{SELECT zk_xact_lock_acquire('1', mode => 'read');};
+is(needs("$reader EXECUTE change (3)"), '', 'a read lock of an unchanged partition');
+like($one->query("BEGIN; $reader EXECUTE change (1)"), qr/ZK004/, 'does not suffice to change it');
+$one->query('ROLLBACK');
+is(needs(q{SELECT zk_xact_lock_acquire('1'); CREATE FUNCTION tidy() RETURNS int LANGUAGE sql AS 'DELETE FROM public.sale WHERE region + 0 = 3 RETURNING 1';
+	CREATE MATERIALIZED VIEW tidied AS SELECT tidy()}), '', 'a restricted operation beside a guarded partition');
+
 # What COPY knows of the partitions does not outlast a change of one.
 is(needs(copy(3)), '', 'a COPY into a partition without a guard');
 must($two, guard('three', 3));
