@@ -8,7 +8,8 @@
  *
  * - It lists the partitions to which it has routed a row.
  * - A node that updates or deletes remembers the table of its last row. This file looks at that between two rows.
- * - COPY hides its executor, but locks each partition when it routes the first row there.
+ * - COPY hides its executor, but locks each partition when it routes the first row there. A trigger's plan
+ *   can take that lock too, so the count of insertions must also have changed, where PostgreSQL keeps it.
  *
  * A move must know whether a trigger has changed a foreign table, so this file also sets zkl_has_foreign_write for
  * the descendants that a statement updates or deletes from. written.c sets it for all other writes.
@@ -19,6 +20,8 @@
  */
 #include "postgres.h"
 
+#include "access/htup_details.h"
+#include "catalog/pg_am.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_trigger.h"
 #include "executor/executor.h"
@@ -26,9 +29,12 @@
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
 #include "parser/parsetree.h"
+#include "pgstat.h"
 #include "storage/lock.h"
+#include "utils/fmgrprotos.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
+#include "utils/syscache.h"
 
 #include "backend/fence/inherited.h"
 #include "backend/fence/tables.h"
@@ -60,6 +66,7 @@ typedef struct CopiedPartition
 	Oid			table;
 	Oid			named;
 	int64		locks;			/* before the COPY */
+	int64		insertions;		/* likewise */
 } CopiedPartition;
 
 static int
@@ -275,6 +282,20 @@ count_locks(Oid table)
 	return lock->nLocks;
 }
 
+/* Returns how many rows this backend has lately inserted into the table, or -1 if they may not be counted. */
+static int64
+count_insertions(Oid table)
+{
+	HeapTuple	tuple = pgstat_track_counts ? SearchSysCache1(RELOID, ObjectIdGetDatum(table)) : NULL;
+	bool		is_heap;
+
+	if (!HeapTupleIsValid(tuple))
+		return -1;
+	is_heap = ((Form_pg_class) GETSTRUCT(tuple))->relam == HEAP_TABLE_AM_OID;
+	ReleaseSysCache(tuple);
+	return is_heap ? DatumGetInt64(DirectFunctionCall1(pg_stat_get_xact_tuples_inserted, ObjectIdGetDatum(table))) : -1;
+}
+
 List *
 zkl_writes_begin_copy(Oid table)
 {
@@ -289,6 +310,7 @@ zkl_writes_begin_copy(Oid table)
 		partition->table = list_nth_oid(guarded, i);
 		partition->named = table;
 		partition->locks = count_locks(partition->table);
+		partition->insertions = count_insertions(partition->table);
 		partitions = lappend(partitions, partition);
 	}
 	return partitions;
@@ -301,7 +323,8 @@ zkl_writes_end_copy(const List *partitions)
 	{
 		const CopiedPartition *partition = list_nth(partitions, i);
 
-		if (count_locks(partition->table) > partition->locks)
+		if (count_locks(partition->table) > partition->locks &&
+			(partition->insertions < 0 || count_insertions(partition->table) != partition->insertions))
 			zkl_inherited_check_changed(partition->table, partition->named, TRIGGER_TYPE_INSERT);
 	}
 }

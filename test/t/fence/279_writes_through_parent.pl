@@ -95,6 +95,13 @@ $one->query('ROLLBACK');
 is(needs(q{SELECT zk_xact_lock_acquire('1'); CREATE FUNCTION tidy() RETURNS int LANGUAGE sql AS 'DELETE FROM public.sale WHERE region + 0 = 3 RETURNING 1';
 	CREATE MATERIALIZED VIEW tidied AS SELECT tidy()}), '', 'a restricted operation beside a guarded partition');
 
+my $recount = <<'END';
+SET LOCAL track_counts = on;
+CREATE FUNCTION recount() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE sale SET n = 2 WHERE region + 0 = 3 AND n = 1; RETURN NULL; END';
+CREATE TRIGGER recount AFTER INSERT ON sale EXECUTE FUNCTION recount();
+END
+is(join('/', map { needs($recount . copy($_)) } 1 .. 3), '1/2/', 'a COPY whose trigger locks all partitions');
+
 # What COPY knows of the partitions does not outlast a change of one.
 is(needs(copy(3)), '', 'a COPY into a partition without a guard');
 must($two, guard('three', 3));
