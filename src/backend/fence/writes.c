@@ -171,15 +171,18 @@ begin_node(PlanState *node)
 		zkl_inherited_check_planned(RelationGetRelid(modify->resultRelInfo[i].ri_RelationDesc), named, events);
 }
 
+/* This and the end use the query's memory, because that of an SQL function lasts for all its calls. */
 static pg_noinline void
 begin_nodes(const QueryDesc *query)
 {
 	const List *others = query->estate->es_auxmodifytables;
+	MemoryContext caller = MemoryContextSwitchTo(query->estate->es_query_cxt);
 
 	if (!list_member_ptr(others, query->planstate))
 		begin_node(query->planstate);
 	for (int i = 0; i < list_length(others); i++)
 		begin_node(list_nth(others, i));
+	MemoryContextSwitchTo(caller);
 }
 
 /* Each write on the server calls this and zkl_writes_end_query, so both return early for an ordinary table. */
@@ -241,6 +244,7 @@ static pg_noinline void
 end_nodes(const QueryDesc *query)
 {
 	const List *routed = query->estate->es_tuple_routing_result_relations;
+	MemoryContext caller = MemoryContextSwitchTo(query->estate->es_query_cxt);
 	dlist_iter	each;
 
 	for (int i = 0; i < list_length(routed); i++)
@@ -258,6 +262,7 @@ end_nodes(const QueryDesc *query)
 		if (watch->modify->ps.state == query->estate)
 			end_watch(watch);
 	}
+	MemoryContextSwitchTo(caller);
 }
 
 void

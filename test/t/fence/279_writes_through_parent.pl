@@ -108,6 +108,18 @@ must($two, guard('three', 3));
 is(needs(copy(3)), '3', 'needs a token after another connection has added one');
 is(must($two, q{SELECT status FROM zk_check() WHERE subject ~ '^(guards|table )'}), 'ok', 'zk_check() finds no way past these guards');
 
+# The last call of an SQL function finds no more memory in use than an early one.
+my $growth = must($one, <<'END');
+BEGIN;
+DO $$ BEGIN PERFORM zk_xact_lock_acquire('1'); END $$;
+CREATE FUNCTION sell(n int) RETURNS void LANGUAGE sql AS 'DELETE FROM sale WHERE n = -$1; INSERT INTO sale VALUES (1, $1)';
+CREATE FUNCTION used() RETURNS numeric LANGUAGE sql AS 'SELECT sum(used_bytes) FROM pg_backend_memory_contexts';
+SELECT max(bytes) - min(bytes) FROM (
+	SELECT sell(n), CASE WHEN n IN (1000, 3000) THEN used() END AS bytes FROM generate_series(10, 3000) n) calls;
+ROLLBACK
+END
+cmp_ok($growth, '<', 200_000, 'the checks keep no memory in an SQL function');
+
 my $old = must($two, q{SELECT zk_xact_lock_acquire('1')});
 must($one, q{BEGIN; SELECT zk_xact_lock_acquire('1'); EXECUTE change (1); COMMIT});
 like($two->query("SELECT zk_fence_check('1', $old)"), qr/ZK002/, 'a write through the parent raises the mark');
