@@ -23,12 +23,29 @@
 #include "parser/scansup.h"
 #include "utils/builtins.h"
 #include "utils/catcache.h"
+#include "utils/inval.h"
+#include "utils/memutils.h"
 #include "utils/syscache.h"
 
 #include "backend/fence/kind.h"
 #include "common/compat.h"
 
 #define REQUIRE "zk_fence_require"
+
+/*
+ * The functions that do not reach it, until any function changes; in TopMemoryContext. Each partition has a copy
+ * of a row trigger, and each copy would repeat the search.
+ */
+static List *harmless = NIL;
+static uint64 function_changes = 0;
+
+static void
+forget_harmless(Datum arg, int syscache, uint32 hash)
+{
+	list_free(harmless);
+	harmless = NIL;
+	function_changes++;
+}
 
 /* Adds a function to the List that "functions" points to, unless it is built in. Returns false. */
 static bool
@@ -148,9 +165,10 @@ read_function(List **functions, Oid function)
 }
 
 static bool
-reaches_require(const Trigger *trigger)
+search_calls(const Trigger *trigger)
 {
 	List	   *functions = list_make1_oid(trigger->tgfoid);
+	uint64		changes = function_changes;
 
 	/* A generic trigger function takes a call, or the name of a function. */
 	for (int i = 0; i < trigger->tgnargs; i++)
@@ -162,11 +180,38 @@ reaches_require(const Trigger *trigger)
 	/* The list grows meanwhile, but has each function only once. */
 	for (int i = 0; i < list_length(functions); i++)
 	{
+		Oid			function = list_nth_oid(functions, i);
+
 		CHECK_FOR_INTERRUPTS();
-		if (read_function(&functions, list_nth_oid(functions, i)))
+		if (!list_member_oid(harmless, function) && read_function(&functions, function))
 			return true;
 	}
+	if (changes == function_changes)
+	{
+		MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
+
+		for (int i = 0; i < list_length(functions); i++)
+			harmless = list_append_unique_oid(harmless, list_nth_oid(functions, i));
+		MemoryContextSwitchTo(caller);
+	}
 	return false;
+}
+
+static bool
+reaches_require(const Trigger *trigger)
+{
+	static bool is_registered = false;
+	MemoryContext scratch = AllocSetContextCreate(CurrentMemoryContext, "zklock guard search", ALLOCSET_DEFAULT_SIZES);
+	MemoryContext caller = MemoryContextSwitchTo(scratch);
+	bool		found;
+
+	if (!is_registered)
+		CacheRegisterSyscacheCallback(PROCOID, forget_harmless, (Datum) 0);
+	is_registered = true;
+	found = search_calls(trigger);
+	MemoryContextSwitchTo(caller);
+	MemoryContextDelete(scratch);
+	return found;
 }
 
 ZklTriggerKind

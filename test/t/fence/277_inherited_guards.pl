@@ -166,6 +166,26 @@ poll_until(sub { $two->query('SELECT count(*) FROM pg_locks WHERE NOT granted') 
 must($two, 'COMMIT');
 is(outcome($one->wait), 'ok', 'a trigger that is dropped meanwhile fails no write');
 
+# Each partition has a copy of the row trigger. The source that those reach is read once, and again after a change.
+must($two, <<'END');
+BEGIN;
+CREATE TABLE wide (n int) PARTITION BY LIST (n);
+DO $$ BEGIN
+	FOR n IN 1 .. 200 LOOP EXECUTE format('CREATE TABLE wide_%1$s PARTITION OF wide FOR VALUES IN (%1$s)', n); END LOOP;
+	EXECUTE format('CREATE FUNCTION helper() RETURNS void LANGUAGE sql AS %L', repeat(' ', 1000000));
+END $$;
+CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM helper(); RETURN NULL; END';
+CREATE TRIGGER note AFTER INSERT ON wide FOR EACH ROW EXECUTE FUNCTION note()
+END
+my $peak = q{SELECT substring(pg_read_file('/proc/self/status') FROM 'VmHWM:\s*(\d+) kB')};
+my $findings = q{SELECT count(*) > 0 FROM zk_check() c WHERE c::text ~ 'wide'};
+my $before = must($two, $peak);
+is(must($two, $findings), 'f', 'an audit trigger is no guard');
+cmp_ok(must($two, $peak) - $before, '<', 200_000, 'its source takes no memory for each partition');
+must($two, q{CREATE OR REPLACE FUNCTION helper() RETURNS void LANGUAGE sql AS $$ SELECT zk_fence_require('w') $$});
+is(must($two, $findings), 't', 'it becomes one when its helper changes');
+must($two, 'ROLLBACK');
+
 # The cache keeps what has not changed. The measure is the scans of pg_trigger.
 foreach my $change ('CREATE TEMP TABLE scratch () ON COMMIT DROP', q{CREATE FUNCTION pg_temp.f() RETURNS int RETURN 1})
 {
