@@ -15,7 +15,6 @@
 #include "backend/batch/catalog_sql.h"
 #include "backend/batch/dry_run_guards.h"
 #include "backend/batch/table.h"
-#include "backend/fence/kind.h"
 #include "backend/holds.h"
 
 enum
@@ -24,29 +23,26 @@ enum
 	GUARD_TABLE,
 	GUARD_RESOURCE,				/* or the prefix of a guard by a key */
 	GUARD_HAS_COLUMN,
-	GUARD_FUNCTION,
-	GUARD_SOURCE,
 	GUARD_COLUMNS
 };
 
 /*
- * Returns one trigger for each function and first argument that the statements with the flags {events} fire. A
- * deletion also writes to the tables that refer to its rows, unless they are among the batch's {own}, which have
- * their own turn.
+ * Returns one guard for each lock that the statements with the flags {events} need. A deletion also writes to
+ * the tables that refer to its rows, unless they are among the batch's {own}, which have their own turn.
  */
 static const char *const read_guards =
-"SELECT DISTINCT ON (resource, tgnargs > 1, tgfoid) quote_ident(tgname), tgrelid::regclass, resource, tgnargs > 1, "
-"  proname, left(prosrc, 64) "
+"SELECT DISTINCT ON (resource, tgnargs > 1) quote_ident(tgname), tgrelid::regclass, resource, tgnargs > 1 "
 "FROM " ZKL_TABLE_AND_FAMILY ", pg_trigger g "
 "JOIN pg_proc p ON p.oid = tgfoid, "
 "  LATERAL (SELECT convert_from(substr(tgargs, 1, greatest(position(decode('00', 'hex') IN tgargs) - 1, 0)), "
 "    getdatabaseencoding())) a (resource) "
-"WHERE tgenabled IN ('A', CASE current_setting('session_replication_role') WHEN 'replica' THEN 'R' ELSE 'O' END) "
+"WHERE proname = 'zk_fence_guard' "
+"  AND tgenabled IN ('A', CASE current_setting('session_replication_role') WHEN 'replica' THEN 'R' ELSE 'O' END) "
 "  AND tgtype & CASE WHEN tgrelid = ANY (family) THEN {events} "
 "    WHEN {events} <> " ZKL_ON_DELETE " OR tgrelid = ANY ('{own}'::oid[]) THEN 0 "
 "    WHEN tgrelid = ANY ('{cascaded}'::oid[]) THEN " ZKL_ON_DELETE " "
 "    WHEN tgrelid = ANY ('{reset}'::oid[]) THEN " ZKL_ON_UPDATE " END <> 0 "
-"ORDER BY resource, tgnargs > 1, tgfoid, tgrelid <> c.oid, g.oid";
+"ORDER BY resource, tgnargs > 1, tgrelid <> c.oid, g.oid";
 
 /* Would the batch pass a guard for this lock, or for the locks with this prefix? */
 static bool
@@ -114,12 +110,7 @@ check_table(const ZklBatch *batch, const ZklSide *side, const char *own)
 	guards = zkl_side_query(side, GUARD_COLUMNS, sql);
 	zkl_side_rollback(side);
 	for (int row = 0; row < guards->nrows; row++)
-	{
-		char	  **trigger = guards->values[row];
-
-		if (zkl_trigger_function_kind(trigger[GUARD_FUNCTION], trigger[GUARD_SOURCE]) != ZKL_NO_GUARD)
-			check_guard(batch, side, trigger);
-	}
+		check_guard(batch, side, guards->values[row]);
 }
 
 /* Checks a side with its child tables. */

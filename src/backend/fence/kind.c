@@ -3,8 +3,8 @@
  * kind.c
  *	  Decide whether a trigger is a guard.
  *
- * A guard is a trigger whose function is zk_fence_guard, or reaches zk_fence_require. The hooks, the snapshot check,
- * zk_check() and dry runs all ask this file.
+ * A guard is a trigger whose function is zk_fence_guard, or reaches zk_fence_require. The hooks, the snapshot check
+ * and zk_check() all ask this file. A dry run looks only for that name, because its role may not read a source.
  *
  * The catalog does not record what a function in a procedural language calls, so this file reads its source.
  * A name before a parenthesis stands for all functions of that name, in any schema. The search therefore
@@ -214,8 +214,8 @@ reaches_require(const Trigger *trigger)
 	return found;
 }
 
-ZklTriggerKind
-zkl_trigger_function_kind(const char *name, const char *source)
+static ZklTriggerKind
+kind_of_function(const char *name, const char *source)
 {
 	if (strcmp(source, "zkl_fence_guard") == 0)
 		return ZKL_EXTENSION_GUARD;
@@ -236,7 +236,7 @@ zkl_trigger_kind(const Trigger *trigger, bool with_volatile)
 		return ZKL_NO_GUARD;
 	function = (Form_pg_proc) GETSTRUCT(tuple);
 	source = SysCacheGetAttr(PROCOID, tuple, Anum_pg_proc_prosrc, &isnull);
-	kind = zkl_trigger_function_kind(NameStr(function->proname), TextDatumGetCString(source));
+	kind = kind_of_function(NameStr(function->proname), TextDatumGetCString(source));
 	if (kind == ZKL_NO_GUARD && (with_volatile || function->provolatile != PROVOLATILE_VOLATILE) &&
 		reaches_require(trigger))
 		kind = ZKL_COMPUTED_GUARD;

@@ -26,7 +26,4 @@ typedef enum ZklTriggerKind
  */
 extern ZklTriggerKind zkl_trigger_kind(const Trigger *trigger, bool with_volatile);
 
-/* The part of that answer which needs only proname and prosrc, and so also serves for another database. */
-extern ZklTriggerKind zkl_trigger_function_kind(const char *name, const char *source);
-
 #endif							/* ZKL_KIND_H */

@@ -116,6 +116,12 @@ tables(live => "$family; " . guard($all, line => q{'ledger'}), archive => "$item
 predicts('a guard that a cascade fires', [$needs], procedure => 'purge');
 predicts('the guard of a child is named once', [qq{"line" .* $needs}], %children);
 
+my $visible = run('live', q{SELECT string_agg(attname, ', ') FROM pg_attribute WHERE attrelid = 'pg_proc'::regclass AND attname <> 'prosrc'});
+run('live', "REVOKE SELECT ON pg_proc FROM PUBLIC; GRANT SELECT ($visible) ON pg_proc TO PUBLIC");
+tables(live => "$filled; " . guard($all, item => q{'ledger'}), archive => $items);
+predicts('a database that hides the source of its functions', [$needs]);
+run('live', 'GRANT SELECT ON pg_proc TO PUBLIC');
+
 my $session = caller_session();
 tables(live => "$filled; " . guard($all, item => q{'night'}));
 my $dry_run = call_of('purge', more => 'dry_run => true');
