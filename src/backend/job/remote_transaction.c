@@ -147,7 +147,11 @@ zkl_remote_run_transaction(ZklRemote *remote)
 		add_statement(remote, list_nth(attempt->statements, i));
 	add_end_of_command(remote);
 	if (!attempt->command->may_commit)
+	{
+		/* In SERIALIZABLE, a scan of all rows conflicts with every other job. */
+		(void) zkl_link_add(link, 0, "SET LOCAL enable_seqscan = off");
 		progress = zkl_remote_add_progress(remote, reopened != NULL ? reopened : remote->route.job);
+	}
 	zkl_remote_run(remote, ZKL_REMOTE_COMMAND);
 	if (progress != NULL)
 		(void) zkl_remote_read_progress(progress, &recorded);

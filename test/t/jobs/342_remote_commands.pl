@@ -178,6 +178,15 @@ END
 				is(outcome($app->wait) . ': ' . notes($kind), $locked{$work}, "LOCK precedes the snapshot of $work");
 			}
 			is($run->(q{SET statement_timeout = '50ms'; SELECT pg_sleep(600)}), '57014: ', 'it can set statement_timeout');
+
+			# The planner then prefers a sequential scan of zk_fence, as it does while that table is small.
+			sql($target, q{ALTER ROLE clerk SET default_transaction_isolation = serializable; ALTER ROLE clerk SET random_page_cost = 1000});
+			$loader->query('SELECT pg_advisory_lock(1)');
+			$app->send($in_way->($way, 'SELECT pg_advisory_xact_lock(1)'));
+			backend_with(q{wait_event = 'advisory'});
+			my $shorter = outcome($second_app->query($in_way->($way, 'SELECT')));
+			$loader->query('SELECT pg_advisory_unlock(1)');
+			is("$shorter, " . outcome($app->wait), 'done, done', 'unrelated jobs do not conflict in SERIALIZABLE');
 			sql($target, 'ALTER ROLE clerk RESET ALL');
 
 			my $since = -s $pg1->logfile;
