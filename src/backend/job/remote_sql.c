@@ -57,15 +57,27 @@ zkl_remote_do(const char *declarations, const char *body)
 	return psprintf("DO %s", quote_literal_cstr(psprintf("DECLARE %s BEGIN %s END", declarations, body)));
 }
 
-/* EXECUTE keeps all rows in memory. A cursor would not, but unlike EXPLAIN it rules out a parallel plan. */
+/*
+ * EXECUTE keeps all rows in memory. An aggregate of whole rows does not, and still computes each column. A write cannot
+ * be a subquery, and gets a cursor, which would rule out a query's parallel plan.
+ *
+ * EXPLAIN serves only SELECT INTO, which EXECUTE refuses. It fails if the statement drops a table of its plan, such as a
+ * pruned partition, and omits the NOTIFY of a rule.
+ */
 char *
 zkl_remote_dynamic(const ZklRemote *remote, const ZklStatement *statement)
 {
 	const char *text = statement->text;
+	char	   *execute;
 
 	if (statement->kind == ZKL_STATEMENT_QUERY)
+		text = psprintf("SELECT pg_catalog.sum(pg_catalog.num_nulls(result.*)) FROM (%s\n) result", text);
+	else if (statement->kind == ZKL_STATEMENT_SELECT_INTO)
 		text = psprintf("EXPLAIN (ANALYZE, TIMING OFF, BUFFERS OFF) %s", text);
-	return psprintf("EXECUTE %s USING %s;\n", quote_literal_cstr(text), zkl_remote_tick_literal(remote->attempt.tick));
+	execute = psprintf("EXECUTE %s USING %s", quote_literal_cstr(text), zkl_remote_tick_literal(remote->attempt.tick));
+	if (statement->kind == ZKL_STATEMENT_RETURNING)
+		return psprintf("DECLARE zklock_row record; BEGIN FOR zklock_row IN %s LOOP END LOOP; END;\n", execute);
+	return psprintf("%s;\n", execute);
 }
 
 /* RESET could undo what a pooler has set. */

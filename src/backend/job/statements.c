@@ -16,6 +16,7 @@
 
 #include "backend/job/statements.h"
 #include "backend/link/grammar.h"
+#include "common/compat.h"
 
 #define TICK_PARAMETER	"$1"
 
@@ -51,20 +52,6 @@ static bool
 token_begins_with(const Scanner *scanner, const char *word)
 {
 	return pg_strncasecmp(scanner->at, word, strlen(word)) == 0;
-}
-
-/* The parse tree has this clause in another place in each version. A wrong "true" does no harm. */
-static bool
-may_have_returning(const char *text)
-{
-	Scanner		scanner;
-	bool		found = false;
-
-	begin_scan(&scanner, text);
-	while (!found && next_token(&scanner))
-		found = token_begins_with(&scanner, "returning");
-	scanner_finish(scanner.state);
-	return found;
 }
 
 static bool
@@ -123,22 +110,45 @@ is_not_always_in_routine(Node *node)
 	return false;
 }
 
+static ZklStatementKind
+kind_of_select(const SelectStmt *select)
+{
+	const List *queries = select->withClause != NULL ? select->withClause->ctes : NIL;
+
+	while (select->larg != NULL)
+		select = select->larg;
+	if (select->intoClause != NULL)
+		return ZKL_STATEMENT_SELECT_INTO;
+	for (int i = 0; i < list_length(queries); i++)
+		if (!IsA(list_nth_node(CommonTableExpr, queries, i)->ctequery, SelectStmt))
+			return ZKL_STATEMENT_RETURNING;
+	return ZKL_STATEMENT_QUERY;
+}
+
+static ZklStatementKind
+kind_of_write(bool has_returning)
+{
+	return has_returning ? ZKL_STATEMENT_RETURNING : ZKL_STATEMENT_PLAIN;
+}
+
 /* Several statements share a transaction, as they do in one message of a client. So few of them go alone. */
 static ZklStatementKind
-kind_of(Node *node, const char *text, bool is_whole_command)
+kind_of(Node *node, bool is_whole_command)
 {
 	if (is_never_in_routine(node) || (is_whole_command && is_not_always_in_routine(node)))
 		return ZKL_STATEMENT_ALONE;
 	switch (nodeTag(node))
 	{
 		case T_SelectStmt:
-		case T_ExecuteStmt:
-			return ZKL_STATEMENT_QUERY;
+			return kind_of_select(castNode(SelectStmt, node));
 		case T_InsertStmt:
+			return kind_of_write(ZKL_HAS_RETURNING(castNode(InsertStmt, node)));
 		case T_UpdateStmt:
+			return kind_of_write(ZKL_HAS_RETURNING(castNode(UpdateStmt, node)));
 		case T_DeleteStmt:
+			return kind_of_write(ZKL_HAS_RETURNING(castNode(DeleteStmt, node)));
 		case T_MergeStmt:
-			return may_have_returning(text) ? ZKL_STATEMENT_QUERY : ZKL_STATEMENT_PLAIN;
+			return kind_of_write(ZKL_MERGE_HAS_RETURNING(castNode(MergeStmt, node)));
 		case T_LockStmt:
 		case T_VariableSetStmt:
 		case T_ConstraintsSetStmt:
@@ -224,7 +234,7 @@ zkl_statements_of(const ZklCommand *command)
 		const RawStmt *raw = list_nth_node(RawStmt, command->statements, i);
 		char	   *text = zkl_command_text(command, raw);
 
-		statements = append_statement(statements, text, raw->stmt, kind_of(raw->stmt, text, working == 1));
+		statements = append_statement(statements, text, raw->stmt, kind_of(raw->stmt, working == 1));
 	}
 	return statements;
 }

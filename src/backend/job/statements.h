@@ -15,7 +15,9 @@
 typedef enum ZklStatementKind
 {
 	ZKL_STATEMENT_PLAIN,
-	ZKL_STATEMENT_QUERY,		/* can return many rows */
+	ZKL_STATEMENT_QUERY,		/* returns rows, and can be a subquery */
+	ZKL_STATEMENT_RETURNING,	/* returns rows, and modifies a table */
+	ZKL_STATEMENT_SELECT_INTO,
 	ZKL_STATEMENT_EARLY,		/* takes no snapshot, as SET and LOCK */
 	ZKL_STATEMENT_ROUTINE,		/* CALL or DO, which can commit */
 	ZKL_STATEMENT_COMMIT,

@@ -204,6 +204,24 @@ END $$
 END
 			is($run->('SELECT wide(n) FROM generate_series(1, 200) n WHERE $1 IS NOT NULL'), 'done: true', 'a result is not kept');
 			is($run->('INSERT INTO inbox SELECT generate_series(1, 200) RETURNING wide(n); TRUNCATE inbox'), 'done: true', 'nor is that of RETURNING');
+			is($run->("WITH w AS ($write) SELECT wide(n) FROM generate_series(1, 200) n"), 'done: true, work', 'nor that of a query that writes');
+			is($run->(q{SELECT 1 n INTO TEMP made UNION SELECT 2; INSERT INTO entry TABLE made}), 'done: 1, 2', 'SELECT INTO works');
+			is($run->('SELECT 1, 1, 1 / (n - 2) FROM generate_series(1, 2) n -- last'), '22012: ', 'each column of each row is computed');
+
+			$in_target->(<<'END');
+SET ROLE clerk;
+CREATE TABLE event (at date) PARTITION BY RANGE (at);
+CREATE TABLE old_event PARTITION OF event FOR VALUES FROM (MINVALUE) TO ('2020-01-01');
+CREATE TABLE new_event PARTITION OF event DEFAULT;
+CREATE OR REPLACE FUNCTION retire(bigint) RETURNS void LANGUAGE sql AS 'DROP TABLE old_event';
+CREATE TABLE announced (n int);
+CREATE RULE announce AS ON INSERT TO announced DO ALSO NOTIFY news;
+END
+			is($run->('SELECT retire(count(*)) FROM event WHERE at > current_date'), 'done: ', 'a query can drop a partition that it has pruned');
+			$loader->query('LISTEN news');
+			$run->('INSERT INTO announced VALUES (1) RETURNING n');
+			like($loader->query('SELECT') . $loader->query('SELECT'), qr/notification "news"/, 'a rule notifies beside RETURNING');
+			$in_target->('DROP TABLE event, announced');
 		};
 	}
 }
