@@ -90,9 +90,6 @@ add_token(ZklRemote *remote)
 	const ZklTickPlace *place = &remote->route.place;
 	StringInfo	body = makeStringInfo();
 
-	zkl_remote_add_idle_limit(link);
-	if (remote->target.checks_client)
-		(void) zkl_link_add(link, 0, "SET LOCAL client_connection_check_interval = '" ZKL_CLIENT_CHECK_INTERVAL "'");
 	appendStringInfoString(body, zkl_remote_restore_role(remote, "LOCAL"));
 	add_presentation(body, remote, remote->route.job, has_target && !place->is_behind);
 	if (has_target && place->reopened != NULL)
@@ -101,6 +98,45 @@ add_token(ZklRemote *remote)
 		appendStringInfo(body, "PERFORM %s;\n", zkl_remote_step_call(remote, "finish"));
 	appendStringInfo(body, "%s%s%s", watch_caller, zkl_remote_prepare_session("LOCAL"), return_to_role);
 	(void) zkl_link_add(link, 0, zkl_remote_do(role_variables, body->data));
+}
+
+static void
+add_text(ZklLink *link, const char *text)
+{
+	if (text != NULL)
+		(void) zkl_link_add(link, 0, psprintf("%s\n", text));
+}
+
+/*
+ * Adds the command's first statements, and then the token. That needs to write, and turns notices off, so the command's
+ * own choices of those two are repeated after it.
+ */
+static void
+add_beginning(ZklRemote *remote, int early)
+{
+	ZklLink    *link = &remote->link;
+	const char *access_mode = NULL;
+	const char *notices = NULL;
+
+	(void) zkl_link_add(link, 0, psprintf("%s BEGIN", zkl_badge_text(remote->key, remote->attempt.token, false)));
+	zkl_remote_add_idle_limit(link);
+	if (remote->target.checks_client)
+		(void) zkl_link_add(link, 0, "SET LOCAL client_connection_check_interval = '" ZKL_CLIENT_CHECK_INTERVAL "'");
+	for (int i = 0; i < early; i++)
+	{
+		const ZklStatement *statement = list_nth(remote->attempt.statements, i);
+
+		add_text(link, statement->text);
+		if (zkl_statement_access_mode(statement) != NULL)
+			access_mode = zkl_statement_access_mode(statement);
+		if (zkl_statement_sets(statement, "client_min_messages"))
+			notices = statement->text;
+	}
+	if (access_mode != NULL)
+		add_text(link, "SET TRANSACTION READ WRITE");
+	add_token(remote);
+	add_text(link, access_mode);
+	add_text(link, notices);
 }
 
 /* Each statement has a DO of its own, so that statement_timeout applies to it alone. */
@@ -139,10 +175,7 @@ zkl_remote_run_transaction(ZklRemote *remote)
 	ZklRows    *progress = NULL;
 	TimestampTz recorded = attempt->tick;
 
-	(void) zkl_link_add(link, 0, psprintf("%s BEGIN", zkl_badge_text(remote->key, attempt->token, false)));
-	for (int i = 0; i < early; i++)
-		(void) zkl_link_add(link, 0, psprintf("%s\n", ((const ZklStatement *) list_nth(attempt->statements, i))->text));
-	add_token(remote);
+	add_beginning(remote, early);
 	for (int i = early; i < list_length(attempt->statements); i++)
 		add_statement(remote, list_nth(attempt->statements, i));
 	add_end_of_command(remote);

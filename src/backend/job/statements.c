@@ -276,6 +276,23 @@ zkl_statement_sets_isolation(const ZklStatement *statement)
 		(zkl_statement_sets(statement, "TRANSACTION") && has_option(as_set(statement)->args, "transaction_isolation"));
 }
 
+const char *
+zkl_statement_access_mode(const ZklStatement *statement)
+{
+	const List *options = zkl_statement_sets(statement, "TRANSACTION") ? as_set(statement)->args : NIL;
+	const char *mode = zkl_statement_sets(statement, "transaction_read_only") ? statement->text : NULL;
+
+	for (int i = 0; i < list_length(options); i++)
+	{
+		const DefElem *option = list_nth_node(DefElem, options, i);
+
+		if (strcmp(option->defname, "transaction_read_only") == 0)
+			mode = intVal(&castNode(A_Const, option->arg)->val) != 0 ?
+				"SET TRANSACTION READ ONLY" : "SET TRANSACTION READ WRITE";
+	}
+	return mode;
+}
+
 char *
 zkl_statement_bind(const ZklStatement *statement, const char *tick)
 {

@@ -45,6 +45,9 @@ extern bool zkl_statement_resets_all(const ZklStatement *statement);
 /* Does it choose the isolation level of its own transaction? */
 extern bool zkl_statement_sets_isolation(const ZklStatement *statement);
 
+/* Returns a statement that makes the same choice of READ ONLY or READ WRITE, or NULL if this one makes none. */
+extern const char *zkl_statement_access_mode(const ZklStatement *statement);
+
 /* Returns the statement's text with this expression in place of $1. */
 extern char *zkl_statement_bind(const ZklStatement *statement, const char *tick);
 

@@ -166,6 +166,12 @@ END
 			is($run->($level), 'done: repeatable read', "it has its role's default");
 			is($run->(q{SET ROLE nobody; SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SELECT 1 / (current_user = 'nobody')::int}), 'done: ',
 				'its first statements can change the role');
+			foreach my $start ('SET TRANSACTION ISOLATION LEVEL SERIALIZABLE, READ ONLY, DEFERRABLE', 'SET transaction_read_only = on; LOCK inbox IN ACCESS SHARE MODE')
+			{
+				is($run->("$start; TABLE inbox") . $run->("$start; $write"), 'done: 25006: ', "it is read-only after $start");
+			}
+			is($run->(q{SET client_min_messages = notice; LOCK inbox; INSERT INTO entry VALUES (current_setting('client_min_messages'))}),
+				'done: notice', 'it can ask for notices before a LOCK');
 
 			my $loader = ZkTest::Session->new($target, database => $kind);
 			my %locked = ('INSERT INTO entry TABLE inbox; TRUNCATE inbox' => 'done: 1', $way ne 'a block' ? (FROBNICATE => '42601: ') : ());
