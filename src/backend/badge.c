@@ -74,20 +74,47 @@ zkl_badge_may_be_in(const char *statement)
 	return after(statement, OPEN BEFORE_KEY) != NULL;
 }
 
-int64
-zkl_badge_read(const char *statement, const char *name)
+/* Takes what follows a badge's key, or NULL. Returns the token and sets *rest to the badge's end, or returns 0. */
+static int64
+read_token(const char *text, const char **rest)
 {
-	char		key[ZKL_BADGE_KEY_SIZE];
-	const char *number;
-	size_t		digits;
+	const char *number = after(text, BEFORE_TOKEN);
+	size_t		digits = number != NULL ? strspn(number, "0123456789") : 0;
 	int64		token;
 
-	zkl_badge_key(name, key);
-	number = after(after(after(statement, OPEN BEFORE_KEY), key), BEFORE_TOKEN);
-	digits = number != NULL ? strspn(number, "0123456789") : 0;
-	if (digits == 0 || digits > 19 || after(number + digits, CLOSE) == NULL)
+	if (digits == 0 || digits > 19 || (*rest = after(number + digits, CLOSE)) == NULL)
 		return 0;
 	errno = 0;
 	token = strtoi64(number, NULL, 10);
 	return errno == 0 ? token : 0;
+}
+
+int64
+zkl_badge_read(const char *statement, const char *name)
+{
+	char		key[ZKL_BADGE_KEY_SIZE];
+	const char *rest;
+
+	zkl_badge_key(name, key);
+	return read_token(after(after(statement, OPEN BEFORE_KEY), key), &rest);
+}
+
+char *
+zkl_badge_reopened_text(TimestampTz tick, bool was_missed)
+{
+	return psprintf(" " OPEN "reopened " INT64_FORMAT "%s" CLOSE, tick + ZKL_EPOCHS_APART, was_missed ? " missed" : "");
+}
+
+int64
+zkl_badge_read_reopened(const char *statement, TimestampTz tick, bool was_missed)
+{
+	const char *key = after(statement, OPEN BEFORE_KEY);
+	const char *rest = NULL;
+	int64		token = key != NULL ? read_token(strchr(key, ' '), &rest) : 0;
+
+	if (token == 0)
+		return 0;
+	if (after(rest, " " OPEN ANNOUNCEMENT CLOSE) != NULL)
+		rest += strlen(" " OPEN ANNOUNCEMENT CLOSE);
+	return after(rest, zkl_badge_reopened_text(tick, was_missed)) != NULL ? token : 0;
 }

@@ -22,6 +22,7 @@
 
 #include "access/xact.h"
 #include "miscadmin.h"
+#include "tcop/tcopprot.h"
 #include "utils/timestamp.h"
 
 #include "backend/args.h"
@@ -55,27 +56,34 @@ warn_if_unfinished(const char *resource, TimestampTz tick)
 				 errhint("If the job commits in chunks, check its results, and record its progress in each chunk instead.")));
 }
 
-/* Returns the hold of this backend's attempt at a reopened tick, or NULL. */
-static const ZklHold *
-find_reopened(TimestampTz tick, int64 token)
+/*
+ * Does this backend run the tick as a reopened one, in a job's attempt or in its remote command? If so, *is_untouched
+ * says whether its work is known to be missing: no attempt had started the tick, and the token is that job's own.
+ */
+static bool
+runs_reopened(TimestampTz tick, int64 token, bool *is_untouched)
 {
+	int64		of_missed = zkl_badge_read_reopened(debug_query_string, tick, true);
+	bool		found = of_missed != 0 || zkl_badge_read_reopened(debug_query_string, tick, false) != 0;
+
+	*is_untouched = of_missed != 0 && of_missed == token;
 	for (const ZklHold *hold = zkl_holds; hold < zkl_holds + zkl_nholds; hold++)
 	{
-		if (hold->is_reopened && hold->job_tick == tick && zkl_hold_has_token(hold, token))
-			return hold;
+		if (!hold->is_reopened || hold->job_tick != tick)
+			continue;
+		found = true;
+		*is_untouched |= hold->was_missed && zkl_hold_has_token(hold, token);
 	}
-	return NULL;
+	return found;
 }
 
 /*
  * Records a reopened tick under a resource of its own, because a later tick can hide it. Returns false if it is there.
- * The work of a tick that was given up may have committed, so an operator must first say that it has not.
+ * If its work may have committed before, an operator must first say that it has not.
  */
 static bool
-advance_reopened(Oid function, const char *resource, const ZklHold *hold, bool has_no_old_work)
+advance_reopened(Oid function, const char *resource, TimestampTz tick, int64 token, bool has_no_old_work)
 {
-	TimestampTz tick = hold->job_tick;
-	int64		token = hold->token;
 	char	   *own = zkl_reopened_resource(zkl_name_as_utf8(resource), tick);
 	TimestampTz recorded;
 
@@ -86,7 +94,7 @@ advance_reopened(Oid function, const char *resource, const ZklHold *hold, bool h
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("zk_fence_once cannot tell whether the reopened tick %s of \"%s\" is done", shown, resource),
-				 errdetail("An attempt at that tick has started before, and a later tick is recorded."),
+				 errdetail("A later tick is recorded. An attempt has started this one before, or the token is not that of the job."),
 				 errhint("If its work is missing, run SELECT zk_fence_once_reset('%s', 'epoch') in this database. "
 						 "If it is there, specify '%s' instead of 'epoch'. Then call the job again.", own, shown)));
 	}
@@ -101,8 +109,8 @@ zkl_fence_once(PG_FUNCTION_ARGS)
 	char	   *resource = zkl_resource_argument(fcinfo);
 	Oid			function = fcinfo->flinfo->fn_oid;
 	TimestampTz tick = zkl_tick_argument(fcinfo, 1);
-	const ZklHold *reopened;
 	TimestampTz last;
+	bool		is_untouched;
 	bool		is_new;
 	int64		token;
 
@@ -113,9 +121,9 @@ zkl_fence_once(PG_FUNCTION_ARGS)
 
 	zkl_fence_present(function, resource, token);
 	is_new = zkl_mark_advance_tick(function, resource, token, tick);
-	reopened = find_reopened(tick, token);
-	if (reopened != NULL && (is_new || (zkl_mark_read_tick(function, resource, &last) && last > tick)))
-		is_new |= advance_reopened(function, resource, reopened, is_new || reopened->was_missed);
+	if (runs_reopened(tick, token, &is_untouched) &&
+		(is_new || (zkl_mark_read_tick(function, resource, &last) && last > tick)))
+		is_new |= advance_reopened(function, resource, tick, token, is_new || is_untouched);
 	if (is_new)
 		PG_RETURN_BOOL(true);
 	warn_if_unfinished(resource, tick);

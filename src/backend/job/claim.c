@@ -65,7 +65,6 @@ make_claim(const ZklAttempt *attempt)
 bool
 zkl_attempt_claim(ZklAttempt *attempt)
 {
-	const ZklGaps *gaps = &attempt->store.record.gaps;
 	ZklHold    *hold;
 
 	attempt->claim = make_claim(attempt);
@@ -79,7 +78,7 @@ zkl_attempt_claim(ZklAttempt *attempt)
 	hold = zkl_attempt_hold(attempt);
 	hold->job_tick = attempt->call.plan.tick;
 	hold->is_reopened = attempt->call.is_reopened;
-	hold->was_missed = hold->is_reopened && !gaps->list[zkl_gaps_reopened(gaps)].is_given_up;
+	hold->was_missed = hold->is_reopened && zkl_gaps_reopened_was_missed(&attempt->store.record.gaps);
 	zkl_attempt_warn_of_gap(attempt);
 	return true;
 }

@@ -122,6 +122,9 @@ extern void zkl_remote_terminate_own(const ZklRemote *remote, ZklLink *link);
 
 extern char *zkl_remote_tick_literal(TimestampTz tick);
 
+/* Returns the comments that begin each message of the attempt's work. */
+extern char *zkl_remote_badge(const ZklRemote *remote, bool announces);
+
 /* Returns the call of zk_fence_job for one of its steps. */
 extern char *zkl_remote_step_call(const ZklRemote *remote, const char *step);
 

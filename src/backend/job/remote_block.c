@@ -40,8 +40,7 @@ add_message(ZklRemote *remote, bool announces, const char *statement)
 {
 	ZklRemoteAttempt *attempt = &remote->attempt;
 
-	attempt->messages = lappend(attempt->messages,
-								psprintf("%s %s\n", zkl_badge_text(remote->key, attempt->token, announces), statement));
+	attempt->messages = lappend(attempt->messages, psprintf("%s %s\n", zkl_remote_badge(remote, announces), statement));
 }
 
 /*

@@ -31,6 +31,18 @@ zkl_remote_tick_literal(TimestampTz tick)
 					JsonEncodeDateTime(NULL, TimestampTzGetDatum(tick), TIMESTAMPTZOID, &utc));
 }
 
+/* In mode "target", the transaction records a reopened tick itself, so zk_fence_once must not. */
+char *
+zkl_remote_badge(const ZklRemote *remote, bool announces)
+{
+	const ZklRemoteAttempt *attempt = &remote->attempt;
+	char	   *badge = zkl_badge_text(remote->key, attempt->token, announces);
+
+	if (remote->route.place.reopened == NULL || !attempt->command->may_commit)
+		return badge;
+	return psprintf("%s%s", badge, zkl_badge_reopened_text(attempt->tick, remote->route.was_missed));
+}
+
 char *
 zkl_remote_step_call(const ZklRemote *remote, const char *step)
 {
@@ -61,8 +73,8 @@ zkl_remote_do(const char *declarations, const char *body)
  * EXECUTE keeps all rows in memory. An aggregate of whole rows does not, and still computes each column. A write cannot
  * be a subquery, and gets a cursor, which would rule out a query's parallel plan.
  *
- * EXPLAIN serves only SELECT INTO, which EXECUTE refuses. It fails if the statement drops a table of its plan, such as a
- * pruned partition, and omits the NOTIFY of a rule.
+ * EXPLAIN serves only SELECT INTO, which EXECUTE refuses. It fails if the statement drops a table of its plan, such as
+ * a pruned partition, and omits the NOTIFY of a rule.
  */
 char *
 zkl_remote_dynamic(const ZklRemote *remote, const ZklStatement *statement)

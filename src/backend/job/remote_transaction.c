@@ -118,7 +118,7 @@ add_beginning(ZklRemote *remote, int early)
 	const char *access_mode = NULL;
 	const char *notices = NULL;
 
-	(void) zkl_link_add(link, 0, psprintf("%s BEGIN", zkl_badge_text(remote->key, remote->attempt.token, false)));
+	(void) zkl_link_add(link, 0, psprintf("%s BEGIN", zkl_remote_badge(remote, false)));
 	zkl_remote_add_idle_limit(link);
 	if (remote->target.checks_client)
 		(void) zkl_link_add(link, 0, "SET LOCAL client_connection_check_interval = '" ZKL_CLIENT_CHECK_INTERVAL "'");

@@ -10,6 +10,7 @@ use Test::More;
 use ZkJobs qw(start_ledger link_ledger wait_for_waiter);
 use ZkManual qw(named_blocks);
 use ZkSchedules qw(job_server tick schedule_hourly run_due job runs answer record_path);
+use ZkTarget qw(create_database install_target);
 use ZkTest;
 
 my $zk = coordinator(tick => 2000)->start;
@@ -140,6 +141,54 @@ foreach my $case ([ 'once missing', '', qr/(SELECT .*) in this database/ ], [ 'o
 	once($name);
 	is(sql($node, "SELECT count(*) FROM once WHERE job = '$name'") . job($node, $name, 'lost_ticks'), 30, "$name: after the remedy, each tick is there once");
 }
+
+# The same in a remote command, whose target learns from the statement that the tick is reopened.
+sql($ledger, 'CREATE ROLE owner LOGIN') unless $ENV{ZKLOCK_PLAIN_TARGET};
+create_database($ledger, 'managed');
+install_target($ledger, 'managed');
+sql($node, "CREATE SERVER managed FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '@{[ $ledger->host ]}', port '@{[ $ledger->port ]}', dbname 'managed');"
+	  . 'CREATE USER MAPPING FOR CURRENT_USER SERVER managed');
+foreach my $case ([qw(ledger postgres)], [qw(managed managed)])
+{
+	my ($server, $database) = @$case;
+	sql($ledger, 'CREATE TABLE once (job text, tick timestamptz)', $database);
+	my $ticks = sub { my ($name) = @_; return sql($ledger, "SELECT string_agg(tick::text, ', ' ORDER BY ctid) FROM once WHERE job = '$name'", $database) };
+	my $once = sub {
+		my ($name, $rest, $token) = @_;
+		$token //= "(SELECT token FROM zk_fence WHERE resource = '$name')";
+		return answer($node, "CALL zk_job_run_remote('$name', \$c\$INSERT INTO once SELECT '$name', \$1 WHERE zk_fence_once('$name/work', \$1, $token); $rest\$c\$, '$server')");
+	};
+	foreach my $rests ([''], [ 'VACUUM once; SELECT 1 / 0', 'COMMIT' ])
+	{
+		my $name = "$server once " . @$rests;
+		neglected_job($name, 'retry');
+		$once->($name, '');
+		reopen($name, $t1);
+		$once->($name, $_) foreach @$rests;
+		is($ticks->($name) . '; ' . job($node, $name, 'lost_ticks'), "$t2, $t1; 1", "$name: a remote zk_fence_once accepts a missed tick once");
+	}
+	my ($given_up, $other) = ("$server given up", "$server other token");
+	sql($node, schedule_hourly($given_up, q{max_delay => '1 day'}) . "; SELECT zk_job_set_retry('$given_up', max_attempts => 1)");
+	$once->($given_up, "SELECT 1 / (\$1 <> '$t1')::int") foreach 1, 2;
+	sql($node, "SELECT zk_job_set_retry('$given_up')");
+	neglected_job($other, 'retry');
+	$once->($other, '', 1);
+	foreach my $doubt ([ $given_up, undef, "$t0, $t2, $t1" ], [ $other, 1, "$t2, $t1" ])
+	{
+		my ($name, $token, $order) = @$doubt;
+		reopen($name, $t1);
+		my ($remedy) = $once->($name, '', $token) =~ /55000: zk_fence_once cannot tell.*run (SELECT [^\n]*) in this database/s;
+		ok(defined $remedy, "$name: it asks whether the work is there");
+		sql($ledger, 'SET client_min_messages = warning; ' . ($remedy // ''), $database);
+		$once->($name, '', $token);
+		is($ticks->($name), $order, "$name: after the remedy, each tick is there once");
+	}
+}
+neglected_job('once other', 'retry');
+my $other_token = run_due('once other', q{SELECT zk_fence_once('shared', $1, zk_xact_lock_acquire('shared'))});
+answer($node, $other_token);
+reopen('once other', $t1);
+like(answer($node, $other_token), qr/55000: zk_fence_once cannot tell/, "a local command with another lock's token is asked too");
 
 # The last attempt has committed, and has lost only the reply.
 sql($node, schedule_hourly('unsure') . q{; SELECT zk_job_set_retry('unsure', max_attempts => 1)});

@@ -104,6 +104,14 @@ zkl_gaps_reopened_tick(const ZklGaps *gaps)
 	return position >= 0 ? gaps->list[position].first : ZKL_CALENDAR_NONE;
 }
 
+bool
+zkl_gaps_reopened_was_missed(const ZklGaps *gaps)
+{
+	int			position = zkl_gaps_reopened(gaps);
+
+	return position >= 0 && !gaps->list[position].is_given_up;
+}
+
 const ZklGap *
 zkl_gaps_latest(const ZklGaps *gaps, bool is_given_up)
 {

@@ -69,6 +69,9 @@ extern const ZklGap *zkl_gaps_latest(const ZklGaps *gaps, bool is_given_up);
 /* Returns the reopened tick, or ZKL_CALENDAR_NONE. */
 extern int64_t zkl_gaps_reopened_tick(const ZklGaps *gaps);
 
+/* Is a tick reopened that was missed, and not given up? */
+extern bool zkl_gaps_reopened_was_missed(const ZklGaps *gaps);
+
 extern void zkl_gaps_remove(ZklGaps *gaps, int position);
 
 /* Removes a tick from the gap at this position, which has it. Returns that tick as a gap of its own. */
