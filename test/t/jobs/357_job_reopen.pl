@@ -241,6 +241,18 @@ is(reopen('idle', $t1), '', 'a tick that an added one has passed can be reopened
 call('retry', 'idle');
 is(runs($node, 'idle', "count(*) FILTER (WHERE outcome = 'done'), max(tick) FILTER (WHERE tick < '$t2' AND outcome = 'done')"), "2|$t1", 'and runs after that');
 
+# Ten ticks in a row are given up.
+sql($node, "SELECT zk_job_schedule('many', '1 hour', first_at => '@{[ tick(-7) ]}', max_delay => '1 day'), zk_job_set_retry('many', max_attempts => 1)");
+answer($node, run_due('many', 'SELECT 1 / 0')) foreach 1 .. 10;
+is(job($node, 'many', 'lost_ticks'), 10, 'lost_ticks counts more gaps than a job keeps');
+foreach my $tick (map { tick($_) } -5 .. 2)
+{
+	reopen('many', $tick);
+	call('retry', 'many');
+}
+is(job($node, 'many', 'lost_ticks') . ': ' . sql($node, q{SELECT tick, error FROM zk_job_runs('many') WHERE outcome = 'missed'}),
+	'2: ' . tick(-7) . '|2 older ticks were lost, and can no longer be reopened', 'the older ones are listed after the others have run');
+
 my %block = named_blocks('doc/job-rules.md');
 neglected_job('billing/nightly', 'retry');
 call('retry', 'billing/nightly');

@@ -22,6 +22,8 @@ static const char kinds[ZKL_JOB_EVENTS + 1] = "bwc";
 static const char gap_kinds[] = "mg";
 static const char gap_states[ZKL_GAP_STATES + 1] = "lurf";
 
+#define OLDER_GAPS	"o"
+
 enum
 {
 	NUMBER_TIME,
@@ -60,6 +62,16 @@ word_of_gap(const ZklGap *gap)
 	return word;
 }
 
+static Word
+word_of_older(const ZklGap *older)
+{
+	Word		word = {.rank = INT64_MIN + 1};
+
+	snprintf(word.text, sizeof(word.text), OLDER_GAPS ".%" PRIx64 ".%" PRIx64 ".%" PRIx64, stored(older->found_at),
+			 stored(older->first), zkl_earlier(older->count, INT32_MAX));
+	return word;
+}
+
 static int
 compare_words(const void *a, const void *b)
 {
@@ -72,7 +84,7 @@ compare_words(const void *a, const void *b)
 void
 zkl_job_events_write(const ZklRecord *record, char first[ZKL_EVENTS_SIZE], char rest[ZKL_EVENTS_SIZE])
 {
-	Word		words[ZKL_JOB_EVENTS + ZKL_MAX_GAPS];
+	Word		words[ZKL_JOB_EVENTS + ZKL_MAX_GAPS + 1];
 	size_t		nwords = 0;
 
 	for (int kind = 0; kind < ZKL_JOB_EVENTS; kind++)
@@ -89,6 +101,8 @@ zkl_job_events_write(const ZklRecord *record, char first[ZKL_EVENTS_SIZE], char 
 		if (record->gaps.list[i].passed_by == 0)
 			words[nwords++] = word_of_gap(&record->gaps.list[i]);
 	}
+	if (record->gaps.older.count > 0)
+		words[nwords++] = word_of_older(&record->gaps.older);
 	qsort(words, nwords, sizeof(Word), compare_words);
 	first[0] = rest[0] = '\0';
 	for (size_t i = 0; i < nwords; i++)
@@ -126,9 +140,12 @@ read_gap(ZklGaps *gaps, const char *letters, const int64_t numbers[NUMBERS])
 	ZklGap		gap = {.count = numbers[NUMBER_COUNT], .is_given_up = kind == 1,
 	.failures = numbers[NUMBER_FAILURES], .claim = numbers[NUMBER_CLAIM]};
 
-	if (state < 0 || letters[2] != '\0' || !take_instant(numbers[NUMBER_TIME], &gap.found_at) ||
-		!take_instant(numbers[NUMBER_FIRST], &gap.first) || gap.count < 1 || gap.count > INT32_MAX ||
-		gap.failures < 0 || gap.failures > INT32_MAX || gap.claim < 0)
+	if (!take_instant(numbers[NUMBER_TIME], &gap.found_at) || !take_instant(numbers[NUMBER_FIRST], &gap.first) ||
+		gap.count < 1 || gap.count > INT32_MAX || gap.failures < 0 || gap.failures > INT32_MAX || gap.claim < 0)
+		return;
+	if (strcmp(letters, OLDER_GAPS) == 0)
+		zkl_gaps_add_older(gaps, &gap);
+	if (state < 0 || letters[2] != '\0')
 		return;
 	gap.state = (ZklGapState) state;
 	if (gap.state != ZKL_GAP_REOPENED || (gap.count == 1 && zkl_gaps_reopened(gaps) < 0))

@@ -16,7 +16,7 @@
 #include "backend/job/rules/record.h"
 
 /* Room for the text of all events. */
-#define ZKL_EVENTS_SIZE		640
+#define ZKL_EVENTS_SIZE		704
 
 /*
  * Writes the events that the key "gap" does not have. "first" gets the most important ones, as far as a server of 1.15

@@ -18,6 +18,16 @@ zkl_gaps_remove(ZklGaps *gaps, int position)
 	memmove(&gaps->list[position], &gaps->list[position + 1], (size_t) (gaps->n - position) * sizeof(ZklGap));
 }
 
+void
+zkl_gaps_add_older(ZklGaps *gaps, const ZklGap *gap)
+{
+	ZklGap	   *older = &gaps->older;
+
+	older->first = older->count > 0 ? zkl_earlier(older->first, gap->first) : gap->first;
+	older->found_at = older->count > 0 ? zkl_later(older->found_at, gap->found_at) : gap->found_at;
+	older->count += gap->count;
+}
+
 /* A job that is slower than its period has a gap before each attempt. Those must not displace the other kind. */
 static void
 make_room(ZklGaps *gaps)
@@ -29,6 +39,7 @@ make_room(ZklGaps *gaps)
 		given_up += gaps->list[i].is_given_up;
 	while (gaps->list[oldest].is_given_up != (2 * given_up > gaps->n) || gaps->list[oldest].state == ZKL_GAP_REOPENED)
 		oldest++;
+	zkl_gaps_add_older(gaps, &gaps->list[oldest]);
 	zkl_gaps_remove(gaps, oldest);
 }
 
@@ -150,6 +161,8 @@ zkl_gaps_take(ZklGaps *gaps, int position, const ZklCalendar *calendar, int64_t 
 static void
 remove_from(ZklGaps *gaps, const ZklCalendar *calendar, int64_t instant)
 {
+	if (gaps->older.first >= instant)
+		gaps->older.count = 0;
 	for (int i = gaps->n - 1; i >= 0; i--)
 	{
 		ZklGap	   *gap = &gaps->list[i];

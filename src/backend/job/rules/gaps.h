@@ -53,10 +53,17 @@ typedef struct ZklGaps
 {
 	int			n;
 	ZklGap		list[ZKL_MAX_GAPS];
+
+	/*
+	 * The sum of those that a full list has lost. It has only "first",
+	 * "count" and "found_at", and its ticks need not be consecutive.
+	 */
+	ZklGap		older;
 } ZklGaps;
 
-/* Adds a gap. A full list loses the oldest gap of the kind that it has more of, but never the reopened one. */
+/* Adds a gap. A full list moves the oldest of the kind that it has more of to "older", but never the reopened one. */
 extern void zkl_gaps_add(ZklGaps *gaps, const ZklGap *gap);
+extern void zkl_gaps_add_older(ZklGaps *gaps, const ZklGap *gap);
 
 /* These return the position of a gap, or -1. The first finds only a gap of that one tick. */
 extern int	zkl_gaps_of_tick(const ZklGaps *gaps, int64_t tick);
