@@ -168,7 +168,13 @@ begin_node(PlanState *node)
 		return;
 	watch_rows(modify, named);
 	for (int i = 0; zkl_nholds > 0 && i < modify->mt_nrels; i++)
-		zkl_inherited_check_planned(RelationGetRelid(modify->resultRelInfo[i].ri_RelationDesc), named, events);
+	{
+		Relation	table = modify->resultRelInfo[i].ri_RelationDesc;
+
+		/* A partition has its own copies of the row guards. */
+		if (!table->rd_rel->relispartition || zkl_is_guarded_below(RelationGetRelid(table), named))
+			zkl_inherited_check_planned(RelationGetRelid(table), named, events);
+	}
 }
 
 /* This and the end use the query's memory, because that of an SQL function lasts for all its calls. */

@@ -125,12 +125,17 @@ must($one, q{BEGIN; SELECT zk_xact_lock_acquire('1'); EXECUTE change (1); COMMIT
 like($two->query("SELECT zk_fence_check('1', $old)"), qr/ZK002/, 'a write through the parent raises the mark');
 
 # The statement's snapshot lacks a former holder's row, so it finds nothing to delete.
-$old = must($two, q{SELECT zk_xact_lock_acquire('1')});
-must($two, "BEGIN; SELECT zk_fence_check('1', $old); INSERT INTO one VALUES (1, 7)");
-$one->send(q{SELECT zk_lock_acquire('1'); DELETE FROM sale WHERE region = 1 AND n = 7});
-ok($node->poll_query_until('postgres', q{SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock'}), 'a holder waits for the former one');
-must($two, 'COMMIT');
-like($one->wait, qr/40001/, 'and does not miss its late commit');
+foreach my $case ([ 1, 'one' ], [ 2, 'two' ])
+{
+	my ($region, $table) = @$case;
+	$old = must($two, "SELECT zk_xact_lock_acquire('$region')");
+	must($two, "BEGIN; SELECT zk_fence_check('$region', $old); INSERT INTO $table VALUES ($region, 7)");
+	$one->send("SELECT zk_lock_acquire('$region'); DELETE FROM sale WHERE region = $region AND n = 7");
+	ok($node->poll_query_until('postgres', q{SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock'}),
+		"$table: a holder waits for the former one");
+	must($two, 'COMMIT');
+	like($one->wait, qr/40001/, "$table: and does not miss its late commit");
+}
 
 $_->quit foreach $one, $two;
 $node->stop;
