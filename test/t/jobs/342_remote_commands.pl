@@ -13,6 +13,9 @@ use ZkSchedules qw(schedule_hourly);
 use ZkTarget qw(create_database install_target released_target run_as);
 use ZkTest;
 
+# Some checks measure memory, and AddressSanitizer keeps 256 MB of freed memory by default.
+local $ENV{ZKLOCK_ASAN_OPTIONS} = 'quarantine_size_mb=16';
+
 my ($target, $pg1, $pg2) = start_remote_rig(undef, "synchronous_commit = off\nwal_writer_delay = 10s\nautovacuum = off\n"
 	  . "DateStyle = 'SQL, DMY'\ntimezone = 'Asia/Kolkata'\nlog_statement = none\nlog_connections = on");
 my ($app, $second_app) = map { ZkTest::Session->new($_, user => 'app') } $pg1, $pg2;
