@@ -46,6 +46,13 @@ my $acquire = q{SELECT zk_xact_lock_acquire('r')};
 my $on_root = "CREATE TRIGGER guard BEFORE $all OR TRUNCATE ON root $call;";
 my $on_rows = "CREATE TRIGGER guard BEFORE $all ON parent FOR EACH ROW $call;";
 my $insert = 'INSERT INTO leaf VALUES (1)';
+
+# This check comes first, because a stale cache would break the setup of the others.
+must($two, "PREPARE change AS UPDATE leaf SET n = 1; EXECUTE change");
+must($one, $on_root);
+is(outcome($two->query('EXECUTE change')), 'ZK004', 'a new guard applies to a prepared statement of another connection');
+must($one, 'DROP TRIGGER guard ON root');
+
 my @writes = (
 	'INSERT INTO @ VALUES (1)', 'UPDATE @ SET n = 1', 'DELETE FROM @', q{COPY @ FROM '/dev/null'},
 	'WITH w AS (DELETE FROM @) SELECT', 'MERGE INTO @ USING (SELECT) s ON true WHEN MATCHED THEN DELETE',
@@ -137,10 +144,7 @@ my $bare = "CREATE TABLE bare (); CREATE TABLE heir (n int) INHERITS (bare); CRE
 like(must($one, "BEGIN; $bare; SELECT subject FROM zk_check() WHERE status <> 'ok'; ROLLBACK"), qr/^table public.heir$/m,
 	'the child of a table without columns is reported');
 
-must($two, "PREPARE change AS UPDATE leaf SET n = 1; EXECUTE change");
 must($one, $on_root);
-is(outcome($two->query('EXECUTE change')), 'ZK004', 'a new guard applies to a prepared statement of another connection');
-
 my $old = must($two, $acquire);
 must($two, "BEGIN; SELECT zk_fence_check('r', $old); $insert");
 must($one, "BEGIN; $acquire");
