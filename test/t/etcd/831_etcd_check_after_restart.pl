@@ -26,6 +26,9 @@ my $hosts = 'etcd://' . join ',', map { s{.*/}{}r } $etcd->direct_hosts(1, 3), $
 $node->append_conf('postgresql.conf', "zklock.hosts = '$hosts'");
 $node->reload;
 
+# The new connection logs in. A member that restarts before that still learns the token.
+poll_until(sub { log_since($node, 0) =~ /connected again/ }) // die 'no new connection';
+
 sub handled_by_third
 {
 	my ($method) = @_;
