@@ -218,6 +218,29 @@ foreach my $way ('target', 'remote target', 'remote retry', 'no retry')
 	is(entries($name), "$t2, $t1", "$name: the work is not repeated");
 	is(job($node, $name, 'lost_ticks, reopened_tick'), '1|', "$name: and the tick is no longer lost");
 }
+
+# An attempt at the last tick ends without a report, and that tick closes. The reopened tick's attempt replaces its trace.
+foreach my $way ('retry', 'target', 'remote target')
+{
+	my $name = "$way dead";
+	sql($node, schedule_hourly($name, "mode => '$ways{$way}[0]'", q{max_delay => '1 day'}));
+	sql($node, "SELECT zk_job_set_retry('$name', max_attempts => 1)");
+	sql($ledger, "INSERT INTO broken VALUES ('$name', '$t0'), ('$name', '$t2')");
+	call($way, $name);
+	sql($node, "SELECT zk_job_set_retry('$name'), zk_job_reopen('$name', '$t0')");
+	sql($ledger, "DELETE FROM broken WHERE (job, tick) = ('$name', '$t0')");
+	call($way, $name);
+	$gate->query('SELECT pg_advisory_lock(1)');
+	$caller->send($ways{$way}[1]->($name));
+	wait_for_waiter($ledger) or die 'the attempt does not wait';
+	my $during = decode_json($zk->get(record_path($name)));
+	$gate->query('SELECT pg_advisory_unlock(1)');
+	$caller->wait;
+	$zk->set(record_path($name), encode_json({ %$during, max_delay => 60_000_000 }));
+	call($way, $name);
+	is(entries($name), "$t1, $t0", "$name: the reopened tick runs");
+	is(job($node, $name, 'given_up_at IS NOT NULL OR missed_at IS NOT NULL, lost_ticks'), 't|1', "$name: the closed tick is reported as lost");
+}
 $_->quit foreach $gate, $caller;
 
 # One call runs the open tick, and then the reopened one.
