@@ -49,7 +49,7 @@ is($session->query('SELECT cardinality(zk_locks_acquire(' . names($most - 99, $m
 
 $session->quit;
 session_becomes($node, 'node_bytes', '0', 'the end of the connection frees the limit');
-is(scalar(grep { /-lock-/ } $zk->lsr($root)), 0, 'and no contender stays');
+is(scalar(grep { /-lock-/ } $zk->lsr($root, timeout => $PostgreSQL::Test::Utils::timeout_default)), 0, 'and no contender stays');
 
 $node->stop;
 done_testing();
