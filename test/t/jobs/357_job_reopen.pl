@@ -239,9 +239,48 @@ foreach my $way ('retry', 'target', 'remote target')
 	$zk->set(record_path($name), encode_json({ %$during, max_delay => 60_000_000 }));
 	call($way, $name);
 	is(entries($name), "$t1, $t0", "$name: the reopened tick runs");
-	is(job($node, $name, 'given_up_at IS NOT NULL OR missed_at IS NOT NULL, lost_ticks'), 't|1', "$name: the closed tick is reported as lost");
+	is(job($node, $name, 'given_up_at IS NOT NULL, missed_at IS NOT NULL, lost_ticks'),
+		$way eq 'retry' ? 't|f|1' : 'f|t|1', "$name: the closed tick is reported as lost");
 }
+
+# A reset lets tick 2 run again. A skip withdraws the reopened tick during that attempt.
+neglected_job('withdrawn', 'retry');
+call('retry', 'withdrawn');
+reopen('withdrawn', $t0);
+sql($node, q{SELECT zk_tick_reset('withdrawn', NULL)});
+$gate->query('SELECT pg_advisory_lock(1)');
+$caller->send($local->('withdrawn'));
+wait_for_waiter($ledger) or die 'the attempt does not wait';
+is(job($node, 'withdrawn', 'running_tick, reopened_tick'), "$t2|$t0", 'withdrawn: a later tick runs');
+answer($node, q{SELECT zk_job_skip('withdrawn', now())});
+$gate->query('SELECT pg_advisory_unlock(1)');
+$caller->wait;
+like(runs($node, 'withdrawn', 'tick, outcome'), qr/^\Q$t0\E\|missed$/m, 'withdrawn: the history keeps the gap');
+
+# An older transaction changes the mode, so the new schedule has the tick that mode "retry" has left unfinished.
+$caller->query('BEGIN');
+my $first = $caller->query('SELECT now()');
+my $every_second = "'unfinished', '1 second', first_at => '$first', max_delay => '1 day'";
+sql($node, "SELECT zk_job_schedule($every_second)");
+like(answer($node, run_due('unfinished', 'SELECT pg_terminate_backend(pg_backend_pid())')), qr/57P01/, 'unfinished: an attempt dies');
+$caller->query("SELECT zk_job_schedule($every_second, mode => 'no retry'); COMMIT");
+unlike(answer($node, q{SELECT zk_job_skip('unfinished', '-infinity'), pg_sleep(1)}), qr/ERROR/, 'unfinished: the skip of that change is undone');
+like(answer($node, run_due('unfinished', 'SELECT 1')), qr/^done/m, 'unfinished: a later tick runs');
+like(reopen('unfinished', $first), qr/55000: .* its work may be done/, 'unfinished: mode "no retry" does not reopen the tick');
 $_->quit foreach $gate, $caller;
+
+# The target loses its last tick, and then its row. No tick is due meanwhile.
+sql($node, schedule_hourly('lost twice', q{mode => 'target'}));
+call('target', 'lost twice');
+sql($node, q{SELECT zk_job_add_tick('lost twice')});
+call('target', 'lost twice');
+answer($node, q{SELECT zk_job_skip('lost twice', now())});
+answer($ledger, "SELECT zk_fence_once_reset('lost twice', '$t2')");
+call('target', 'lost twice');
+like(job($node, 'lost twice', 'last_error'), qr/the target lacks the finished tick [^a-z]*$/, 'lost twice: a call reports the tick');
+sql($ledger, q{DELETE FROM zk_fence WHERE resource = 'lost twice'});
+call('target', 'lost twice');
+like(job($node, 'lost twice', 'last_error'), qr/has no row for the job/, 'lost twice: the next call reports the row');
 
 # One call runs the open tick, and then the reopened one.
 foreach my $way ('retry', 'target', 'remote target')
