@@ -198,21 +198,30 @@ like(reopen('unsure', $t2), qr/$not_lost It is done/, 'a tick that was given up,
 call('retry', 'unsure');
 is(job($node, 'unsure', 'lost_ticks, last_error'), '0|the tick is done despite its error; a: 22012: division by zero', 'and is not lost');
 
-# The coordinator does not learn of the commit. The record is put back as it was during the attempt.
 my ($gate, $caller) = (ZkTest::Session->new($ledger), ZkTest::Session->new($node));
+
+# Makes one call, and runs an action while its attempt waits in the ledger. Returns the job's record of that time.
+sub during_attempt
+{
+	my ($way, $name, $action) = @_;
+	$gate->query('SELECT pg_advisory_lock(1)');
+	$caller->send($ways{$way}[1]->($name));
+	wait_for_waiter($ledger) or die 'the attempt does not wait';
+	my $record = $zk->get(record_path($name));
+	$action->() if $action;
+	$gate->query('SELECT pg_advisory_unlock(1)');
+	$caller->wait;
+	return $record;
+}
+
+# The coordinator does not learn of the commit. The record is put back as it was during the attempt.
 foreach my $way ('target', 'remote target', 'remote retry', 'no retry')
 {
 	my $name = "$way unreported";
 	neglected_job($name, $ways{$way}[0]);
 	call($way, $name);
 	reopen($name, $t1);
-	$gate->query('SELECT pg_advisory_lock(1)');
-	$caller->send($ways{$way}[1]->($name));
-	wait_for_waiter($ledger) or die 'the attempt does not wait';
-	my $during = $zk->get(record_path($name));
-	is(job($node, $name, 'state, running_tick'), "running|$t1", "$name: the attempt runs");
-	$gate->query('SELECT pg_advisory_unlock(1)');
-	$caller->wait;
+	my $during = during_attempt($way, $name, sub { is(job($node, $name, 'state, running_tick'), "running|$t1", "$name: the attempt runs") });
 	$zk->set(record_path($name), $during);
 	call($way, $name);
 	is(entries($name), "$t2, $t1", "$name: the work is not repeated");
@@ -230,12 +239,7 @@ foreach my $way ('retry', 'target', 'remote target')
 	sql($node, "SELECT zk_job_set_retry('$name'), zk_job_reopen('$name', '$t0')");
 	sql($ledger, "DELETE FROM broken WHERE (job, tick) = ('$name', '$t0')");
 	call($way, $name);
-	$gate->query('SELECT pg_advisory_lock(1)');
-	$caller->send($ways{$way}[1]->($name));
-	wait_for_waiter($ledger) or die 'the attempt does not wait';
-	my $during = decode_json($zk->get(record_path($name)));
-	$gate->query('SELECT pg_advisory_unlock(1)');
-	$caller->wait;
+	my $during = decode_json(during_attempt($way, $name));
 	$zk->set(record_path($name), encode_json({ %$during, max_delay => 60_000_000 }));
 	call($way, $name);
 	is(entries($name), "$t1, $t0", "$name: the reopened tick runs");
@@ -248,13 +252,10 @@ neglected_job('withdrawn', 'retry');
 call('retry', 'withdrawn');
 reopen('withdrawn', $t0);
 sql($node, q{SELECT zk_tick_reset('withdrawn', NULL)});
-$gate->query('SELECT pg_advisory_lock(1)');
-$caller->send($local->('withdrawn'));
-wait_for_waiter($ledger) or die 'the attempt does not wait';
-is(job($node, 'withdrawn', 'running_tick, reopened_tick'), "$t2|$t0", 'withdrawn: a later tick runs');
-answer($node, q{SELECT zk_job_skip('withdrawn', now())});
-$gate->query('SELECT pg_advisory_unlock(1)');
-$caller->wait;
+during_attempt('retry', 'withdrawn', sub {
+	is(job($node, 'withdrawn', 'running_tick, reopened_tick'), "$t2|$t0", 'withdrawn: a later tick runs');
+	like(answer($node, q{SELECT zk_job_skip('withdrawn', now())}), qr/gives up its reopened tick \Q$t0/, 'withdrawn: the skip gives up the reopened one');
+});
 like(runs($node, 'withdrawn', 'tick, outcome'), qr/^\Q$t0\E\|missed$/m, 'withdrawn: the history keeps the gap');
 
 # An older transaction changes the mode, so the new schedule has the tick that mode "retry" has left unfinished.
@@ -274,7 +275,7 @@ sql($node, schedule_hourly('lost twice', q{mode => 'target'}));
 call('target', 'lost twice');
 sql($node, q{SELECT zk_job_add_tick('lost twice')});
 call('target', 'lost twice');
-answer($node, q{SELECT zk_job_skip('lost twice', now())});
+unlike(answer($node, q{SELECT zk_job_skip('lost twice', now())}), qr/ERROR/, 'lost twice: a skip closes the ticks so far');
 answer($ledger, "SELECT zk_fence_once_reset('lost twice', '$t2')");
 call('target', 'lost twice');
 like(job($node, 'lost twice', 'last_error'), qr/the target lacks the finished tick [^a-z]*$/, 'lost twice: a call reports the tick');
