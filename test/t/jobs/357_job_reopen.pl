@@ -247,6 +247,62 @@ foreach my $way ('retry', 'target', 'remote target')
 		$way eq 'retry' ? 't|f|1' : 'f|t|1', "$name: the closed tick is reported as lost");
 }
 
+# The same without a reopened tick. Only the lock tells a call that is too late whether the attempt has ended.
+foreach my $way ('retry', 'client', 'target', 'remote target')
+{
+	my $name = "$way closed";
+	sql($node, schedule_hourly($name, "mode => '$ways{$way}[0]'"));
+	sql($ledger, "INSERT INTO broken VALUES ('$name', '$t2')");
+	my $during = during_attempt($way eq 'client' ? 'retry' : $way, $name, sub {
+		change_record($name, sub { my ($record) = @_; $record->{max_delay} = 60_000_000 });
+		like(answer($node, $way eq 'client' ? "SELECT outcome FROM zk_job_begin('$name')" : $ways{$way}[1]->($name)),
+			qr/^too late/, "$name: a call is too late while the attempt runs");
+		is(job($node, $name, 'lost_ticks'), 0, "$name: and the tick is not lost yet");
+	});
+	sql($ledger, "DELETE FROM broken WHERE job = '$name'");
+	$zk->set(record_path($name), encode_json({ %{ decode_json($during) }, max_delay => 60_000_000 }));
+	call($way, $name);
+	is(job($node, $name, 'lost_ticks') . reopen($name, $t2), 1, "$name: after its end, a call reports the tick");
+	call($way, $name);
+	is(entries($name), $t2, "$name: and it can be run");
+}
+
+# The last tick was reopened. The ticks up to it can be repeated like any others.
+foreach my $way ('retry', 'target', 'remote target')
+{
+	my $name = "$way repeated";
+	sql($node, schedule_hourly($name, "mode => '$ways{$way}[0]'", q{max_delay => '1 day'}));
+	sql($node, "SELECT zk_job_set_retry('$name', max_attempts => 1)");
+	sql($ledger, "INSERT INTO broken VALUES ('$name', '$t1'), ('$name', '$t2')");
+	call($way, $name) foreach 1, 2;
+	sql($ledger, "DELETE FROM broken WHERE job = '$name'");
+	foreach my $tick ($t1, $t2)
+	{
+		reopen($name, $tick);
+		call($way, $name);
+	}
+	answer($way eq 'retry' ? ($node, "SELECT zk_tick_reset('$name', '$t0')") : ($ledger, "SELECT zk_fence_once_reset('$name', '$t0')"));
+	unlike(answer($node, "SELECT zk_job_skip('$name', '-infinity')"), qr/NOTICE|ERROR/, "$name: the skip is undone");
+	call($way, $name);
+	is(entries($name), "$t0, $t1, $t2, $t1, $t2", "$name: the ticks after a reset run again");
+}
+
+# The target loses its latest commit. That is a reopened tick, so its last tick stays.
+foreach my $way ('target', 'remote target')
+{
+	my $name = "$way restored";
+	neglected_job($name, 'target');
+	call($way, $name);
+	sql($ledger, 'CREATE TABLE saved AS TABLE zk_fence');
+	reopen($name, $t1);
+	unlike(call($way, $name) . call($way, $name), qr/WARNING/, "$name: a target that has the tick is not reported");
+	sql($ledger, 'DELETE FROM zk_fence; INSERT INTO zk_fence TABLE saved; DROP TABLE saved');
+	like(call($way, $name), qr/lacks the finished tick \Q$t1\E\nDETAIL: +That tick was reopened/, "$name: a call reports the loss");
+	is(job($node, $name, 'target_behind_at IS NOT NULL, last_tick'), "t|$t2", "$name: and so does zk_jobs");
+	unlike(call($way, $name), qr/WARNING/, "$name: once");
+	is(entries($name), "$t2, $t1", "$name: the tick does not run again");
+}
+
 # A reset lets tick 2 run again. A skip withdraws the reopened tick during that attempt.
 neglected_job('withdrawn', 'retry');
 call('retry', 'withdrawn');
@@ -322,6 +378,14 @@ call('retry', 'billing/nightly');
 like(sql($node, $block{'lost-ticks'}), qr{^billing/nightly\|\Q$t0\E\|2 ticks were missed$}m, "the manual's query lists a gap");
 sql($node, $block{reopen} =~ s/'2026[^']*'/'$t0'/r);
 like(call('retry', 'billing/nightly'), qr/^done\|\Q$t0/, 'and its request runs the tick');
+
+my %remedy = named_blocks('doc/troubleshooting.md');
+sql($node, q{SELECT zk_job_skip('billing/nightly', now())});
+reopen('billing/nightly', $t1);
+my $skip = job($node, 'billing/nightly', 'skipped_to');
+answer($node, run_due('billing/nightly', 'SELECT 1 / 0'));
+like(answer($node, $remedy{'skip-reopened'}), qr/gives up its reopened tick \Q$t1/, 'the remedy for a reopened tick that fails');
+is(job($node, 'billing/nightly', 'state, skipped_to, reopened_tick'), "idle|$skip|", 'keeps an earlier skip');
 
 neglected_job('other', 'retry');
 like(reopen('other', $t0), qr/$not_lost No call has passed it yet/, 'a tick that no call has passed');

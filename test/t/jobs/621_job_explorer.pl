@@ -46,11 +46,14 @@ my %faults = (
 	'an added tick leaves no gap' => [ 2, 'change.c', 'note_passed_ticks(change, record);', '(void) 0;' ],
 	'max_attempts leaves no gap' => [ 2, 'status.c', 'zkl_gaps_add(&record->gaps, &gap);', '(void) 0;' ],
 	'a reopened tick in the target runs again' => [ 10, 'call.c', 'if (call->found_done != ZKL_CALENDAR_NONE)', 'if (false)' ],
-	'a reopened tick without retry runs again' => [ 1, 'call.c', 'if (call->mode == ZKL_JOB_NO_RETRY) zkl_gaps_remove', 'if (false) zkl_gaps_remove' ],
+	'a reopened tick without retry runs again' => [ 1, 'call.c', 'if (call->mode == ZKL_JOB_NO_RETRY) zkl_status_close_gap', 'if (false) zkl_status_close_gap' ],
 	'a reopened tick moves the last tick back' => [ 10, 'status.c', 'report->tick_is_over && report->is_behind', 'false' ],
 	'a reopened tick waits for another caller' => [ 10, 'call.c', '.failures == 0) return true;', '.failures < 0) return true;' ],
 	'a reopened command that has reached its end runs again' => [ 1, 'call.c', 'record->gaps.list[i].claim == token', 'false' ],
 	'a skip drops a reopened tick in silence' => [ 2, 'change.c', 'change->withdrawn = gap->first;', '(void) 0;' ],
+	'a reopened tick that is done keeps the skip' => [ 10, 'status.c', 'if (tick == record->floor)', 'if (false)' ],
+	'a target loses a reopened tick in silence' => [ 5, 'status.c', 'record->done_behind = tick;', '(void) 0;' ],
+	'the closed tick of a dead attempt has no gap' => [ 2, 'call.c', 'return record->unreported && !record->paused', 'return false && !record->paused' ],
 	'a key is not stored' => [ 7, 'record.c', 'record->unreported && record->attempt_timeout != record->timeout', 'false' ]);
 
 sub object
