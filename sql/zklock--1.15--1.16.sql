@@ -4,16 +4,6 @@
 -- A superuser runs this script in a schema that can belong to another role.
 SET LOCAL search_path = pg_catalog, pg_temp;
 
--- A server that still runs an older library does not find this function, and the update fails.
-DO LANGUAGE plpgsql $$
-BEGIN
-	CREATE FUNCTION @extschema@.zk_library_1_16() RETURNS void AS 'MODULE_PATHNAME', 'zkl_library_1_16' LANGUAGE c;
-EXCEPTION WHEN undefined_function THEN
-	RAISE undefined_function USING MESSAGE = 'the loaded library of zklock is older than version 1.16',
-		HINT = 'Restart the server, and repeat the update. If the server does not preload zklock, a new connection is enough.';
-END $$;
-DROP FUNCTION @extschema@.zk_library_1_16();
-
 CREATE FUNCTION @extschema@.zk_fence_job(resource text, token bigint, step text, OUT process bigint, OUT login bigint, OUT finished bigint)
 RETURNS record
 AS 'MODULE_PATHNAME', 'zkl_fence_job'
