@@ -10,7 +10,8 @@
 # The senders only put into a buffer. sync, flush, query and call send it, wait, and return
 # { error => SQLSTATE or undef, message, rows => [ first columns ], notices => [ SQLSTATE ],
 # suspended => 0|1, status => I|T|E, ended => 1 when the connection is, lines => [ rows as "psql -At"
-# prints them ], reports => { E => text of errors, N => text of notices } }.
+# prints them ], reports => { E => text of errors, N => text of notices },
+# parameters => the number of ParameterStatus messages }.
 #
 # With tcp => 1, new() connects to 127.0.0.1.
 #
@@ -179,6 +180,7 @@ sub answer
 				if ($type eq 'N') { push @{ $answer{notices} }, $field{C}; }
 				else { @answer{qw(error message)} = @field{qw(C M)}; }
 			}
+			elsif ($type eq 'S') { $answer{parameters}++; }
 			elsif ($type eq 's') { $answer{suspended} = 1; }
 			$answer{status} = $body if $type eq 'Z';
 			return \%answer if $type =~ $pattern && --$count == 0;

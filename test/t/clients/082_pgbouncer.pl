@@ -13,6 +13,7 @@ use Test::More;
 use PostgreSQL::Test::Utils;
 use ZkPooler qw(has_pgbouncer start_pgbouncer);
 use ZkTest;
+use ZkWire;
 
 plan skip_all => 'no pgbouncer (package pgbouncer)' unless has_pgbouncer();
 
@@ -99,6 +100,7 @@ foreach my $case (
 	[ 'a holder without a name that changes its style', q{application_name=''}, {}, 'SET DateStyle = German' ],
 	[ 'clients that begin with a DateStyle, as those of JDBC do', '', { PGDATESTYLE => 'ISO' }, 'SELECT' ],
 	[ 'a holder that changes its name', '', { PGDATESTYLE => 'SQL' }, q{SET application_name = 'step'} ],
+	[ 'a holder that changes both settings', '', {}, q{BEGIN; SET DateStyle = German; SET application_name = 'step'; COMMIT} ],
 	[ 'a holder with SET LOCAL', '', {}, 'BEGIN; SET LOCAL DateStyle = German; COMMIT' ])
 {
 	my ($label, $options, $environment, $statement) = @$case;
@@ -123,6 +125,17 @@ foreach my $statements (q{BEGIN \; SET DateStyle = 'ISO, MDY' \; SET application
 	is($nameless->query(q{SELECT zk_lock_acquire('own')}), $token, 'a holder without a name can set the style that it began with');
 }
 $nameless->quit;
+
+# PgBouncer 1.26 also resets the settings that only the previous client had. This sends what it does.
+foreach my $case ([ 'search_path', '55000' ], [ 'ALL', undef ])
+{
+	my ($setting, $error) = @$case;
+	my $server = ZkWire->new($node);
+	$server->query(q{SELECT zk_lock_acquire('reset')});
+	$server->query("SET DateStyle='ISO, MDY';SET application_name='next';RESET $setting;");
+	is($server->query(q{SELECT zk_lock_acquire('reset')})->{error}, $error, "RESET $setting is " . ($error ? 'part of a' : 'no') . ' change of the client');
+	$server->query('SELECT zk_lock_release_all()');
+}
 
 # A client that has its backend to itself can change its settings.
 my %alone = (directly => ZkTest::Session->new($node), 'in session mode' => $client->('jobs_batch'));

@@ -11,6 +11,7 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 use ZkProcess;
 use ZkTest;
+use ZkWire;
 
 my ($program) = grep { -x } map { "$_/pgpool" } (split /:/, $ENV{PATH}), '/usr/sbin';
 plan skip_all => 'no Pgpool-II (package pgpool2)' unless $program;
@@ -39,6 +40,8 @@ sub Pgpool::connstr
 	my ($self, $database) = @_;
 	return "host=127.0.0.1 port=$self->{port} dbname=$database";
 }
+
+sub Pgpool::port { my ($self) = @_; return $self->{port}; }
 
 # Starts Pgpool-II with the example and these changes. Every query that may be balanced goes to the standby.
 sub start_pgpool
@@ -76,6 +79,29 @@ foreach my $router ([ 'example', $pgpool ], [ 'with a list of functions', $pgpoo
 		ok(defined poll_until(sub { sql($primary, 'SELECT count(*) FROM zk_locks') == 0 }), "$name: no lock outlives the client");
 	}
 }
+
+# In raw mode, Pgpool-II sends a Sync of its own before each statement of a pipeline.
+foreach my $router ([ raw => start_pgpool(backend_clustering_mode => 'raw', load_balance_mode => 'off') ], [ example => $pgpool ])
+{
+	my $client = ZkWire->new($router->[1], tcp => 1);
+	foreach my $step ([ q{SELECT zk_lock_acquire('job')}, 0 ], [ q{SET DateStyle = 'ISO';}, 0 ], [ q{SELECT zk_lock_release('job')}, 0 ],
+		[ q{SELECT zk_lock_acquire('job')}, 1 ], [ 'SELECT zk_lock_release_all()', 1 ])
+	{
+		my ($statement, $rows) = @$step;
+		$client->parse('', $statement);
+		$client->bind('', '');
+		$client->execute('', $rows);
+		my $answer = $client->extended('SELECT 1');
+		ok(!$answer->{error} && !$answer->{ended}, "$router->[0]: a pipeline with $statement, and a limit of $rows rows") or diag $answer->{message};
+	}
+}
+
+# Later releases than 4.3.5 accept one report of a parameter in the answer to that Sync.
+my $direct = ZkWire->new($primary);
+$direct->query(q{SELECT zk_lock_acquire('job')});
+is($direct->extended("SET $_;")->{parameters}, 1, "a holder gets one report for SET $_")
+  foreach 'application_name = step', 'DateStyle = German', q{TimeZone = 'Asia/Tokyo'};
+$direct->query('SELECT zk_lock_release_all()');
 
 my $break = q{SELECT zk_lock_break('job')};
 foreach my $case ([ 'DEFAULT', $break ], [ 'terminate', $break ], [ 'DEFAULT', q{SELECT pg_terminate_backend(pid) FROM zk_locks WHERE name = 'job'} ])
