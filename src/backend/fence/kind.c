@@ -53,7 +53,7 @@ add_function(Oid function, void *functions)
 {
 	List	  **list = functions;
 
-	if (function >= FirstNormalObjectId)
+	if (function >= FirstUnpinnedObjectId)
 		*list = list_append_unique_oid(*list, function);
 	return false;
 }

@@ -94,7 +94,7 @@ is_call(const Node *node)
 static bool
 is_builtin_immutable(Oid function)
 {
-	return function < FirstNormalObjectId && func_volatile(function) == PROVOLATILE_IMMUTABLE;
+	return function < FirstUnpinnedObjectId && func_volatile(function) == PROVOLATILE_IMMUTABLE;
 }
 
 /* The further arguments of a cast are constants, such as the length in varchar(30). */
@@ -128,7 +128,7 @@ is_result(Node *node, List **calls)
 			return is_result((Node *) ((RelabelType *) node)->arg, calls);
 		case T_CoerceViaIO:
 			/* The input function of another type may be a user's. */
-			return exprType(node) < FirstNormalObjectId && is_result((Node *) ((CoerceViaIO *) node)->arg, calls);
+			return exprType(node) < FirstUnpinnedObjectId && is_result((Node *) ((CoerceViaIO *) node)->arg, calls);
 		case T_ArrayCoerceExpr:
 			return zkl_reads_no_table((Node *) ((ArrayCoerceExpr *) node)->elemexpr, &own) &&
 				is_result((Node *) ((ArrayCoerceExpr *) node)->arg, calls);
