@@ -46,6 +46,22 @@ like(answer($node, "SELECT zk_schedule_ticks($_->[0])"), $_->[1], $_->[0])
   [ q{'0 5 1 11 *', 'Europe/Berlin', '9999-11-01 03:30+00', 5}, qr/\A9999-11-01 04:00:00\+00\z/ ],
   [ q{'@daily', 'UTC', '294276-01-01', 5}, qr/\A\z/ ], [ q{'@daily', 'UTC', '4713-01-01 BC', 1}, qr/\A0001-01-01 00:00:00\+00\z/ ];
 
+# Pasted text works like clean text, or the error names the character.
+sub first_tick { my ($schedule, $zone) = @_; return "SELECT zk_schedule_ticks(E'$schedule', E'$zone', '2026-01-01', 1)"; }
+$node->safe_psql('postgres', "CREATE DATABASE $_ ENCODING $_ LOCALE 'C' TEMPLATE template0") foreach qw(utf8 latin1);
+$node->safe_psql($_, 'CREATE EXTENSION zklock') foreach qw(utf8 latin1);
+foreach my $case ((map { [ 'utf8', $_ ] } qw(\u00a0 \u202f \u2007 \u2028 \r\n \t)), [ 'latin1', '\u00a0' ])
+{
+	my ($database, $blank) = @$case;
+	is($node->safe_psql($database, join ';', first_tick(join($blank, '', qw(0 2 * * *), ''), "${blank}Europe/Berlin$blank"), first_tick("1${blank}day", "UTC$blank")),
+		"2026-01-01 01:00:00+00\n2026-01-02 00:00:00+00", "$database: $blank is a space in a schedule, and around a zone");
+}
+foreach my $code (qw(200B FEFF 00AD 2013 001B))
+{
+	like(($node->psql('utf8', first_tick("0 2\\u$code * * *", 'UTC')))[2], qr/invalid schedule .*Character 4 is U\+$code/s, "a schedule with U+$code");
+	like(($node->psql('utf8', first_tick('@daily', "\\u${code}UTC")))[2], qr/invalid time zone .*Character 1 is U\+$code/s, "a zone with U+$code");
+}
+
 # PostgreSQL computes both rules for clock changes in its own way.
 foreach my $zone (qw(Europe/Berlin Europe/Dublin America/Santiago Australia/Lord_Howe Pacific/Apia Africa/Casablanca Antarctica/Troll))
 {
