@@ -14,6 +14,20 @@ EXCEPTION WHEN undefined_function THEN
 END $$;
 DROP FUNCTION @extschema@.zk_library_1_17();
 
+-- A job in mode "retry" now writes a row of zk_fence, which stops a subscription whose database lacks that table.
+DO LANGUAGE plpgsql $$
+DECLARE
+	publications text := (SELECT string_agg(quote_ident(pubname), ', ' ORDER BY pubname)
+		FROM pg_publication_tables p JOIN pg_extension e ON e.extname = 'zklock' JOIN pg_namespace n ON n.oid = e.extnamespace
+		WHERE p.schemaname = n.nspname AND p.tablename = 'zk_fence');
+BEGIN
+	IF publications IS NOT NULL THEN
+		RAISE WARNING 'table zk_fence is published, and each job in mode "retry" now writes to it'
+			USING DETAIL = format('Replication stops at a subscriber that lacks the table. It is in these publications: %s.', publications),
+				HINT = 'Create the extension zklock in each subscriber, in the same schema as here. That also resumes a subscription that has stopped.';
+	END IF;
+END $$;
+
 CREATE FUNCTION @extschema@.zk_job_reopen(name text, first timestamptz, last timestamptz, again boolean DEFAULT false)
 RETURNS bigint
 AS 'MODULE_PATHNAME', 'zkl_job_reopen_range'
