@@ -39,16 +39,18 @@ END
 	return;
 }
 
-# add_pooler($name, $database, $settings): a foreign server that leads through a PgBouncer in transaction mode.
+# add_pooler($name, $database, $settings, $options): a foreign server that leads through a PgBouncer in transaction mode.
+# The options are those of its database.
 sub add_pooler
 {
-	my ($name, $database, $settings) = @_;
+	my ($name, $database, $settings, $options) = @_;
+	$options //= q{connect_query='SET work_mem = 1234'};
 	my $port = PostgreSQL::Test::Cluster::get_free_port();
 	my $directory = PostgreSQL::Test::Utils::tempdir_short();
 	append_to_file("$directory/users", qq{"clerk" "secret"\n});
 	append_to_file("$directory/pgbouncer.ini", <<"END");
 [databases]
-$database = host=127.0.0.1 port=@{[ $target->port ]} connect_query='SET work_mem = 1234'
+$database = host=127.0.0.1 port=@{[ $target->port ]} $options
 [pgbouncer]
 listen_addr = 127.0.0.1
 listen_port = $port
