@@ -115,6 +115,14 @@ compare_fields(const char *text, const ZklCron *cron)
 	MUST(cron->both_days == any_day);
 }
 
+static bool
+is_valid_period(ZklPeriod period)
+{
+	if ((period.months != 0) + (period.days != 0) + (period.elapsed != 0) != 1)
+		return false;
+	return period.months > 0 || period.days > 0 || period.elapsed >= ZKL_CALENDAR_SECOND;
+}
+
 static void
 try_schedule(const uint8_t *head, const char *text)
 {
@@ -132,7 +140,7 @@ try_schedule(const uint8_t *head, const char *text)
 		MUST(fault.reason != NULL);
 		return;
 	}
-	MUST(calendar.pattern.is_cron || zkl_period_is_valid(calendar.pattern.every));
+	MUST(calendar.pattern.is_cron || is_valid_period(calendar.pattern.every));
 	if (calendar.pattern.is_cron && normal[0] != '@')
 		compare_fields(text, &calendar.pattern.cron);
 	MUST(zkl_pattern_parse(normal, &again, &fault) && zkl_pattern_equal(&again, &calendar.pattern));

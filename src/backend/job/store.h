@@ -21,6 +21,7 @@
 #include "backend/job/rules/record.h"
 #include "common/clock.h"
 #include "common/lockname.h"
+#include "shared/desk.h"
 
 /* How long the coordinator may take to answer one query, in ms. */
 #define ZKL_STORE_TIMEOUT_MS	2000
@@ -96,5 +97,16 @@ extern void zkl_store_require_schedule(const ZklStore *store);
  */
 [[nodiscard]]
 extern bool zkl_store_queue_has(const ZklStore *store, int64 token);
+
+/* Reads the job's tick record. Returns false if the coordinator does not answer, or that record is invalid. */
+[[nodiscard]]
+extern bool zkl_store_read_progress(const ZklStore *store, ZklProgress *progress);
+
+/*
+ * Calls "read" for each page of the notes of a kind, in a memory context that lasts for that page. "what" names them
+ * in an error, such as "its jobs".
+ */
+extern void zkl_store_list(ZklNoteKind kind, const char *what, void (*read) (const ZklDesk *page, void *arg),
+						   void *arg);
 
 #endif							/* ZKL_STORE_H */

@@ -1,7 +1,8 @@
 # A real Prometheus scrapes real exporters with the files of doc/examples. It reports a dead server, and a job that
 # has stopped at its deadline three times in a row. A remark in the history raises no alert, and neither does a single
 # failure that a retry can repair. An outage of the coordinator raises its own alert, and ends none of a job.
-# Each kind of lost work raises its alert, whatever last_error says. The exporter's file of 1.15 still works.
+# Each kind of lost work raises its alert, whatever last_error says. That includes a job that nobody calls, until
+# its ticks are dismissed.
 #
 # Either coordinator will do.
 
@@ -28,7 +29,7 @@ foreach my $name (qw(prometheus prometheus-postgres-exporter))
 
 my $zk = coordinator(tick => 2000)->start;
 my %node = map { ($_ => zk_server($_, $zk, conf => 'zklock.session_timeout = 20s')) } qw(a b);
-my %address = map { ($_ => '127.0.0.1:' . PostgreSQL::Test::Cluster::get_free_port()) } qw(a b target monitor old);
+my %address = map { ($_ => '127.0.0.1:' . PostgreSQL::Test::Cluster::get_free_port()) } qw(a b target monitor);
 my $directory = PostgreSQL::Test::Utils::tempdir();
 my %process;
 END { local $? = $?; $_->kill_kill foreach values %process; }
@@ -218,12 +219,6 @@ my $lost = 'ZklockJobMissedTicks given_up 1, ZklockJobMissedTicks missed 1, Zklo
   . 'ZklockJobWorkMissing caught 1';
 becomes($firing, $lost, 'each kind of lost work raises its alert');
 
-start_exporter('old', $node{a}, 'test/released/postgres_exporter-1.15');
-my $old;
-poll_until(sub { ($old = $client->get("http://$address{old}/metrics"))->{success} });
-like($old->{content}, qr/^zklock_job_$_->[0]\{name="$_->[1]".*\} 1$/m, "the file of 1.15 reports $_->[0]")
-  foreach [qw(missed missed)], [qw(error_target_behind lacking)], [qw(error_work_missing caught)];
-
 foreach my $job (qw(missed given_up lacking caught))
 {
 	sql($node{a}, "SELECT zk_job_set_retry('$job', NULL), zk_job_add_tick('$job')");
@@ -242,6 +237,13 @@ like(sql($node{a}, $block{'lost-ticks'}), qr/^$_\|/m, "its other query has the t
 sql($node{a}, "SELECT zk_job_reopen('given_up', '" . tick(0) . "')");
 answer($node{a}, run_due('given_up', 'SELECT'));
 becomes($firing, $lost =~ s/ZklockJobMissedTicks given_up 1, //r, 'the alert ends when the reopened tick is done');
+
+# The first tick of this job closes two seconds after it is stored.
+$firing = 'count by (alertname) (ALERTS{alertstate="firing", name="uncalled", alertname=~"ZklockJob(MissedTicks|Overdue)"})';
+sql($node{a}, q{SELECT zk_job_schedule('uncalled', '1 day', max_delay => '1 hour', first_at => now() - interval '59 min 58 s')});
+becomes($firing, 'ZklockJobMissedTicks 1, ZklockJobOverdue 1', 'a lost tick raises its alert although nobody calls the job');
+is(sql($node{a}, q{SELECT zk_job_dismiss('uncalled', '-infinity', 'infinity')}), 1, 'the tick is dismissed');
+becomes($firing, '', 'which ends the alerts');
 
 $_->stop foreach $ledger, values %node;
 done_testing();

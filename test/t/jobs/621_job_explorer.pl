@@ -64,7 +64,7 @@ sub object
 	return $object;
 }
 my %objects = map { (basename($_) => object($_)) } glob('src/backend/job/rules/*.c'),
-  qw(src/common/nodedata.c src/common/ticks.c test/unit/sim_job.c test/unit/test_job_explorer.c);
+  qw(src/common/nodedata.c src/common/ticks.c test/unit/sim_job.c test/unit/sim_ledger.c test/unit/test_job_explorer.c);
 
 # Returns the output of the explorer that these objects make.
 sub explore

@@ -14,7 +14,7 @@ use Test::More;
 
 my $explorer = PostgreSQL::Test::Utils::tempdir() . '/explorer';
 system_or_bail($ENV{CC} // 'cc', qw(-std=gnu23 -D_GNU_SOURCE -O2 -Isrc -o), $explorer, glob('src/backend/job/rules/*.c'),
-	qw(src/common/nodedata.c src/common/ticks.c test/unit/sim_job.c test/unit/test_job_explorer.c));
+	qw(src/common/nodedata.c src/common/ticks.c test/unit/sim_job.c test/unit/sim_ledger.c test/unit/test_job_explorer.c));
 
 my $depth = $ENV{EXPLORER_DEPTH} // 5;
 IPC::Run::run([ $explorer, $depth ], '>', \my $output);

@@ -1,5 +1,5 @@
 # All jobs are overdue when their scheduler stops. zk_jobs then needs a few round trips for each page of
-# jobs, not one for each job, and still names every holder.
+# jobs, not one for each job, and still names every holder. So does zk_job_runs().
 
 use strict;
 use warnings;
@@ -32,12 +32,14 @@ sub summary { return $_[0]->query('SELECT state, last_error, count(*) FROM zk_jo
 # The fewest round trips of a listing. A heartbeat can lengthen a chain.
 sub round_trips
 {
+	my ($listing) = @_;
+	$listing //= 'zk_jobs';
 	$zk->proxy(1, 'delay', 5);
 	my @counts;
 	foreach (1 .. 3)
 	{
 		$zk->proxy(1, 'round_trips');
-		$reader->query('SELECT count(*) FROM zk_jobs');
+		$reader->query("SELECT count(*) FROM $listing");
 		push @counts, $zk->proxy(1, 'round_trips') =~ /(\d+)/;
 	}
 	$zk->proxy(1, 'delay', 0);
@@ -77,6 +79,13 @@ $holder->query('SELECT zk_lock_release_all()');
 for_each($holder, '(zk_job_begin(name)).token', 'tenant/', JOBS);
 is($reader->query('SELECT count(running_tick), count(last_error) FROM zk_jobs'), JOBS . '|0', 'all jobs are running');
 cmp_ok(round_trips(), '<=', $limit, 'and so does that');
+
+for_each($holder, "zk_job_end(name, CASE WHEN i % 2 = 0 THEN 'broken' END)", 'tenant/', JOBS);
+is($reader->query(q{SELECT outcome, count(DISTINCT name) FROM zk_job_runs() GROUP BY 1 ORDER BY 1}),
+	join("\n", map { "$_|" . JOBS / 2 } qw(done failed)), 'each job has a history');
+cmp_ok(round_trips('zk_job_runs()'), '<=', $limit, 'zk_job_runs() reads those page by page too');
+is($reader->query(q{SELECT count(*) FROM (SELECT * FROM zk_job_runs() EXCEPT SELECT name, r.* FROM zk_jobs, zk_job_runs(name) r) d}),
+	0, 'and shows the same rows as for single jobs');
 
 # Names of the greatest length need several queries for a page.
 my $long = 'n' x 253;
