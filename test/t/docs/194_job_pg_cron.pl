@@ -114,8 +114,10 @@ my ($last, $before) = split /\|/, in_target('SELECT max(day), max(day) - 1 FROM 
 sub repair
 {
 	my $operator = ZkTest::Session->new($servers[0]);
-	my $token = $operator->query($recipe{'repair-lock'});
+	my ($token) = $operator->query($recipe{'repair-lock'}) =~ /(\d+)\z/;
 	in_target($recipe{'repair-target'} =~ s/\b157\b/$token/r =~ s/2026-03-09/$last/gr);
+	my $next = in_target("SELECT date '$last' + 1");
+	like($operator->query($recipe{'repair-again'} =~ s/2026-03-10/$next/r), qr/\A1\n/, 'one tick is repeated');
 	$operator->quit;
 	$servers[0]->poll_query_until('postgres', q{SELECT count(*) = 0 FROM zk_lock_queue('billing/nightly')}) or die 'the lock stays taken';
 	return;
@@ -127,7 +129,8 @@ is(in_target('SELECT max(day) FROM entry'), $before, 'the repair removes the las
 like(call_as_billing(), qr/^done\|/, 'the next call repeats it, through the second host');
 is(in_target('SELECT * FROM entry ORDER BY day'), $entries, 'each night is there once');
 
-repair();
+# A reset opens the last night again.
+in_target("SELECT zk_fence_once_reset('billing/nightly', '$last 02:00 Europe/Berlin')");
 in_target('REVOKE INSERT ON entry FROM billing');
 like(call_as_billing(), qr/permission denied/, 'a tick fails');
 like(sql($servers[0], $recipe{'job-state'}), qr/^failing\|.*42501/, 'the state shows that');

@@ -53,6 +53,7 @@ my %ways = (
 	'target' => [ 'target', run_due('%1$s', $local, q{target => 'ledger.zk_fence_remote'}) ],
 	'remote target' => [ 'target', $remote->($insert) ],
 	'remote retry' => [ 'retry', $remote->($insert) ],
+	'once' => [ 'retry', run_due('%1$s', $local . q{ WHERE zk_fence_once('%1$s', $1, zk_fencing_token('%1$s'))}) ],
 	'remote once' => [ 'retry', $remote->($insert . q{ WHERE zk_fence_once('%1$s', $1, (SELECT token FROM zk_fence WHERE resource = '%1$s'))}) ]);
 
 # The job that the helpers work on.
@@ -117,8 +118,7 @@ sub catches_up
 sub change_record
 {
 	my ($change) = @_;
-	my $path = record_path($job =~ s/([, ])/sprintf '%%%02X', ord $1/ger);
-	$path = record_path($job) unless defined eval { $zk->get($path) };
+	my $path = record_path($job);
 	my $record = decode_json($zk->get($path));
 	$change->($record);
 	$zk->set($path, encode_json($record));
@@ -179,7 +179,8 @@ foreach my $each (sort keys %ways)
 like(again('-infinity', 3), qr/22023: first is out of range/, 'again needs a first night');
 like(ask("SELECT zk_job_reopen('$job', now(), now(), NULL)"), qr/22004/, 'and is not null');
 like(reopen(5, 2), qr/WARNING.*^0$/ms, 'reversed bounds are an empty range');
-schedule('1 second', "mode => '$ways{$way}[0]'");
+$job = 'ancient';
+schedule('1 second', q{first_at => '1900-01-01'});
 like(again('1900-01-01', 'infinity'), qr/22023: the range has more than/, 'a range must fit into a gap');
 
 my $member = ROOT . '/.zklock/older-' . '0' x 15 . '1';
@@ -208,9 +209,10 @@ catches_up("@{[ grep { $_ % 4 != 1 } 1 .. 33 ]}", 'but runs all its nights');
 run(map { 2 * $_ + 35 } 0 .. 9);
 like(reopen(34, 36), qr/keeps its lost ticks from \Q${\ night(34)}\E to \Q${\ night(36)}\E.*^0$/ms, "$job: the oldest of ten gaps are only counted");
 ran();
+dismiss(38, 38);
 again(34, 36);
 call();
-is(ran() . '; ' . lost(), '34 35 36; 8', "$job: again replaces that sum");
+is(ran() . '; ' . lost(), '34 35 36; 7', "$job: again replaces that sum");
 
 new_job('retry', 'added');
 run(1);
@@ -244,7 +246,7 @@ like(schedule('0 6 * * *', q{max_delay => '3 days'}), qr/gives up the ticks of i
 at(5, 4), call();
 is(ran() . '; ' . lost(), '1 5.17; 3', "$job: they are lost");
 like(reopen(2, 4), qr/55000: .* belongs to an earlier schedule/, "$job: and cannot be reopened");
-like(dismiss(2, 3), qr/keeps its lost ticks from \Q${\ night(2)}\E to \Q${\ night(4)}\E.*^0$/ms, "$job: nor be dismissed in part");
+like(dismiss(3, 3), qr/keeps its lost ticks from \Q${\ night(3)}\E to \Q${\ night(4)}\E.*^0$/ms, "$job: nor be dismissed in part");
 again(2, night(4, 10));
 call();
 is(ran() . '; ' . lost(), '2.17 3.17 4.17; 0', "$job: again runs them at their new time");

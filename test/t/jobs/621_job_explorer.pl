@@ -1,4 +1,5 @@
-# The explorer of test/unit must notice each of these faults when that is put into a copy of the rules.
+# The explorer of test/unit must notice each of these faults when that is put into a copy of the rules. Those
+# in sim_job.c are faults of the steps that it takes in place of run.c and view.c.
 # 819_job_explorer_deep searches the correct rules one step deeper than the gate does.
 #
 # Either coordinator will do.
@@ -12,7 +13,7 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $dir = PostgreSQL::Test::Utils::tempdir();
-my @compile = ($ENV{CC} // 'cc', qw(-std=gnu23 -D_GNU_SOURCE -O2 -Isrc));
+my @compile = ($ENV{CC} // 'cc', qw(-std=gnu23 -D_GNU_SOURCE -O2 -Isrc -Itest/unit));
 
 # Each has the number of the rule that it breaks, a file, a text there, and its replacement.
 my %faults = (
@@ -24,17 +25,17 @@ my %faults = (
 	'zk_job_unschedule drops a tick in silence' => [ 2, 'change.c', 'due <= change->now ? due : NONE', 'NONE' ],
 	'a new timeout applies to the running attempt' => [ 6, 'status.c', 'record->attempt_timeout > 0 && now - record->started_at > record->attempt_timeout',
 		'record->timeout > 0 && now - record->started_at > record->timeout' ],
-	'a committed tick stays skipped' => [ 6, 'status.c', 'record->first_owed = ZKL_CALENDAR_NONE; zkl_status_close_gap(record, tick);', 'record->first_owed = ZKL_CALENDAR_NONE;' ],
-	'a target without marks repeats ticks' => [ 1, 'call.c', 'call->error = ZKL_CALL_UNMARKED;', '(void) 0;' ],
+	'a committed tick stays skipped' => [ 12, 'status.c', 'if (tick > before)', 'if (false)' ],
+	'a target without marks repeats ticks' => [ 1, 'call.c', 'if (runs && call->plan.tick <= record->last_tick)', 'if (false)' ],
 	'a row without a tick counts as a reset' => [ 1, 'call.c', 'call->row != ZKL_ROW_HAS_PROGRESS', 'call->row == ZKL_ROW_MISSING' ],
 	'an attempt ignores a new schedule in mode target' => [ 1, 'call.c', 'return record->mode != ZKL_JOB_TARGET ||', 'return true ||' ],
 	'a schedule overtakes the claim of a removed job' => [ 1, 'call.c', 'if (record->token == call->token)', 'if (record->token == call->token || !record->schedule[0])' ],
 	'an old claim keeps a removed job from being scheduled again' =>
 	  [ 8, 'change.c', 'zkl_later(started, change->claimed)', 'change->claimed != NONE ? change->now : started' ],
-	'a first tick is missed in silence' => [ 2, 'call.c', 'if (is_new &&', 'if (false &&' ],
+	'a first tick is missed in silence' => [ 11, 'ledger.c', 'if (record->first_owed != NONE)', 'if (false)' ],
 	'a schedule repeats the ticks of zk_job_run in another mode' =>
 	  [ 1, 'change.c', 'if (reopens_started(', 'if (!zkl_record_is_scheduled(old) && change->exists) return true; if (reopens_started(' ],
-	'a missing row replaces the error of an attempt' => [ 5, 'call.c', 'if (!keeps_error)', 'if (true)' ],
+	'a missing row replaces the error of an attempt' => [ 5, 'call.c', 'if (!is_refused && record->owner != 0 && has_failed)', 'if (false && has_failed)' ],
 	'an added tick waits for the turn of a dead server' =>
 	  [ 9, 'change.c', 'zkl_turns_success(&record->turns);', '(void) 0;' ],
 	'a broken caller uses up an added tick' => [ 4, 'change.c', ' && record->max_attempts == 0)', ')' ],
@@ -43,17 +44,32 @@ my %faults = (
 	  [ 5, 'call.c', 'record->failures > 0 && record->tick == turn.tick;', 'record->failures > 0;' ],
 	'a command that has reached its end runs again' => [ 1, 'ticks.c', 'return ticks->has_unfinished &&', 'return false &&' ],
 	'the end of another command counts' => [ 2, 'ticks.c', ' && ticks->token == token;', ';' ],
-	'an added tick leaves no gap' => [ 2, 'change.c', 'note_passed_ticks(change, record);', '(void) 0;' ],
-	'max_attempts leaves no gap' => [ 2, 'status.c', 'zkl_gaps_add(&record->gaps, &gap);', '(void) 0;' ],
-	'a reopened tick in the target runs again' => [ 10, 'call.c', 'if (call->found_done != ZKL_CALENDAR_NONE)', 'if (false)' ],
+	'an added tick leaves no gap' => [ 11, 'change.c', '(void) store_lost(change, record, ZKL_CALENDAR_NEVER); zkl_status_exclude', 'zkl_status_exclude' ],
+	'max_attempts leaves no gap' => [ 11, 'status.c', 'list_given_up(record, failures, now);', '(void) 0;' ],
+	'a reopened tick in the target runs again' => [ 10, 'call.c', 'zkl_status_find_done(record, call->found_done, caller, call->now);', '(void) 0;' ],
 	'a reopened tick without retry runs again' => [ 1, 'call.c', 'if (call->mode == ZKL_JOB_NO_RETRY) zkl_status_close_gap', 'if (false) zkl_status_close_gap' ],
-	'a reopened tick moves the last tick back' => [ 10, 'status.c', 'report->tick_is_over && report->is_behind', 'false' ],
+	'a reopened tick moves the last tick back' => [ 10, 'status.c', 'report->tick_is_over && !report->is_behind', 'report->tick_is_over' ],
 	'a reopened tick waits for another caller' => [ 10, 'call.c', '.failures == 0) return true;', '.failures < 0) return true;' ],
-	'a reopened command that has reached its end runs again' => [ 1, 'call.c', 'record->gaps.list[i].claim == token', 'false' ],
+	'a reopened command that has reached its end runs again' => [ 1, 'gaps.c', 'gap->claim == token', 'false' ],
 	'a skip drops a reopened tick in silence' => [ 2, 'change.c', 'change->withdrawn = gap->first;', '(void) 0;' ],
 	'a reopened tick that is done keeps the skip' => [ 10, 'status.c', 'if (tick == record->floor)', 'if (false)' ],
 	'a target loses a reopened tick in silence' => [ 5, 'status.c', 'record->done_behind = tick;', '(void) 0;' ],
-	'the closed tick of a dead attempt has no gap' => [ 2, 'call.c', 'return record->unreported && !record->paused', 'return false && !record->paused' ],
+	'the closed tick of a dead attempt has no gap' => [ 11, 'ledger.c', 'if (has_closed && !record->paused)', 'if (has_closed && !record->paused && record->failures == 0)' ],
+	'a change of schedule drops its open ticks' =>
+	  [ 11, 'change.c', 'zkl_ledger_store(&old, change->calendar, change->now, change->now);', '(void) store_lost(change, &old, ZKL_CALENDAR_NEVER);' ],
+	'a restore hides the ticks under a skip of max_attempts' => [ 11, 'status.c', 'if (record->chosen_skip == ZKL_CALENDAR_NONE)', 'if (false)' ],
+	'the row of an earlier run ends a repetition' => [ 11, 'status.c', 'proof = zkl_later(proof, record->repeated_at);', '(void) 0;' ],
+	'the row of an earlier run survives a reset' => [ 11, 'status.c', 'zkl_later(tick, record->went_back_at);', 'tick;' ],
+	'1.16 takes a repeated tick for done' => [ 11, 'events.c', 'if (gap->is_repeated)', 'if (false)' ],
+	'a full list forgets a gap' => [ 11, 'gaps.c', 'zkl_gaps_add_older(gaps, &gaps->list[position]);', '(void) 0;' ],
+	'a reset to a lost tick hides it' => [ 11, 'status.c', 'if (tick > before)', 'if (tick != before)' ],
+	'a tick is stored twice' => [ 12, 'gaps.c', 'like.first = zkl_later(like.first, tick_after(gap, &whole));', '(void) 0;' ],
+	'a dismissed tick comes back' => [ 12, 'change.c', 'exclude_up_to(record, zkl_gaps_last_tick(gap, change->calendar));', '(void) 0;' ],
+	'an open tick is listed' => [ 12, 'ledger.c', 'gap->state == ZKL_GAP_LOST && gap->first > closed_to', 'false' ],
+	'a delayed COMMIT stays listed' => [ 12, 'call.c', 'zkl_status_close_gap(record, call->found_done);', '(void) 0;' ],
+	'a started tick without retry is listed' => [ 12, 'sim_job.c', 'if (w->is.exists && w->record.mode != ZKL_JOB_TARGET)', 'if (false)' ],
+	'a local command runs again without its record' => [ 1, 'sim_job.c', 'w->is.finished_token = w->is.claim;', '(void) 0;' ],
+	'an attempt claims with the token of that record' => [ 2, 'sim_job.c', 'if (has_recorded_token ||', 'if (false ||' ],
 	'a key is not stored' => [ 7, 'record.c', 'record->unreported && record->attempt_timeout != record->timeout', 'false' ]);
 
 sub object
@@ -78,12 +94,12 @@ sub explore
 foreach my $name (sort keys %faults)
 {
 	my ($rule, $file, $right, $wrong) = @{ $faults{$name} };
-	my $source = slurp_file((grep { -e } "src/backend/job/rules/$file", "src/common/$file")[0]);
+	my $source = slurp_file((grep { -e } "src/backend/job/rules/$file", "src/common/$file", "test/unit/$file")[0]);
 	my $pattern = join '\s+', map { quotemeta } split / /, $right, -1;
 	$source =~ s/$pattern/$wrong/ or die "$file no longer has the text for the fault: $name";
 	unlink "$dir/faulty.c";
 	append_to_file("$dir/faulty.c", $source);
-	my $output = explore({ %objects, $file => object("$dir/faulty.c") }, 4, $rule);
+	my $output = explore({ %objects, $file => object("$dir/faulty.c") }, 3, $rule);
 	my ($broken) = $output =~ /^not ok $rule - (.*)$/m;
 	ok(defined $broken, "the gate's depth finds: $name");
 	note map { s/^# //mgr } $output =~ /^(# broken: \Q$broken\E\n(?:#   .*\n)+)/m if defined $broken;

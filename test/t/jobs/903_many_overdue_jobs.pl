@@ -91,7 +91,7 @@ is($reader->query(q{SELECT count(*) FROM (SELECT * FROM zk_job_runs() EXCEPT SEL
 my $long = 'n' x 253;
 schedule($holder, $long, 20);
 for_each($holder, 'zk_lock_acquire(name)', $long, 11);
-is($reader->query(q{SELECT string_agg(substr(name, 254), ' ' ORDER BY length(name), name) FROM zk_jobs WHERE last_error IS NOT NULL}),
+is($reader->query(q{SELECT string_agg(substr(name, 254), ' ' ORDER BY length(name), name) FROM zk_jobs WHERE last_error ~ 'held by'}),
 	join(' ', 1 .. 11), 'jobs with long names have their holders');
 $_->quit foreach $reader, $holder, $waiter;
 $_->stop foreach $node, $other;
