@@ -87,9 +87,15 @@ zkl_local_record_read(Oid function, const char *job)
 {
 	int64		finished;
 
-	begin_own_transaction();
+	/* The transaction's snapshot can be older than the job's lock. */
+	if (IsolationUsesXactSnapshot())
+		begin_own_transaction();
 	EnsurePortalSnapshotExists();
 	finished = zkl_finished_read(function, job);
+
+	/* Only then has the read created the row. */
+	if (finished == 0)
+		wait_for_no_standby();
 	SPI_commit();
 	return finished;
 }
