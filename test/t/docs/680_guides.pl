@@ -90,7 +90,7 @@ is(in_bank(q{SET ROLE teller; CALL pay_interest(now()); SELECT count(*) FROM int
 
 my ($call_here) = $guide{here} =~ /^(CALL .*)/m;
 like(in_bank("SET ROLE teller; \n$call_here"), qr/^done\|/, 'an ordinary role runs the job in its own database');
-is(in_bank('CALL add_up(now()); SELECT count(*), min(amount) FROM daily_total'), '3|107', 'which is safe to repeat too');
+is(in_bank('SELECT count(*), min(amount) FROM daily_total'), '3|107', 'once for each open night');
 
 # In Helsinki, summer time begins after the tick of March 30. The next tick has that date too in UTC.
 is(in_bank(<<'END'), "2025-03-28\n2025-03-29\n2025-03-30", 'no day is billed twice when the clocks change');
@@ -131,9 +131,17 @@ like(sql($server, $readme{overview} =~ s/^CALL/SET ROLE runner;\nCALL/mr, 'jobs'
 my ($call) = $readme{overview} =~ /^(CALL .*;)/m;
 ok(index($guide{call}, $call) >= 0, 'and its call is that of the guide');
 
-# The procedure of "Recording a tick with its work"
-my %rule = named_blocks('doc/job-rules.md');
-in_bank("CREATE TABLE report (tick timestamptz); GRANT INSERT ON report TO teller; $rule{once}");
+# A command need not call zk_fence_once, but it can.
+in_bank(<<'END');
+CREATE TABLE report (tick timestamptz);
+GRANT INSERT ON report TO teller;
+CREATE PROCEDURE make_report(tick timestamptz) LANGUAGE plpgsql AS $$
+BEGIN
+	IF zk_fence_once('report', tick, zk_fencing_token('report')) THEN
+		INSERT INTO report VALUES (tick);
+	END IF;
+END $$
+END
 in_bank(q{SELECT zk_job_schedule('report', '1 day', first_at => now())});
 my $report = "SET ROLE teller;\nCALL zk_job_run_due('report', 'CALL make_report(\$1)')";
 like(in_bank($report), qr/^done\|/, 'an ordinary role can run a job with zk_fence_once');

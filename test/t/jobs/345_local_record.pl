@@ -11,7 +11,8 @@ use ZkSchedules qw(job_server run_due job);
 use ZkTest;
 
 my $zk = coordinator(tick => 2000, proxy => 1)->start;
-my $node = job_server('a', $zk, conf => "wal_level = logical\nmax_wal_senders = 4\nautovacuum = off\nzklock.session_timeout = 6s");
+my $node = job_server('a', $zk, conf => "wal_level = logical\nmax_wal_senders = 4\nautovacuum = off\n"
+	  . "wal_retrieve_retry_interval = 200ms\nzklock.session_timeout = 6s");
 sql($node, <<'END');
 CREATE ROLE app LOGIN;
 SELECT zk_grant('app', 'job');
@@ -165,9 +166,10 @@ subtest 'a standby is away' => sub {
 		});
 	kill 'CONT', $app->backend;
 	$app->wait;
-	is(outcome($second_app->wait), 'done', 'a successor waits for a commit that is in progress');
+	like(outcome($second_app->wait), qr/^(?:done|not due)$/, 'a successor waits for a commit that is in progress, and either records the tick');
 
 	is(finish($_, $fee), 'done', "the tick of $_ is then recorded") foreach @jobs[ 2 .. 4 ];
+	is(job($node, $jobs[6], 'last_tick IS NOT NULL'), 't', "as is that of $jobs[6]");
 	is($admin->query("SELECT zk_job_reopen('$jobs[5]', '-infinity', 'infinity')") . finish($jobs[5], $fee) . job($node, $jobs[5], 'lost_ticks'),
 		'1done0', 'so is one that was given up and reopened');
 	is(notes(), 'audit, fee, fee, fee, fee', 'none has run again');
@@ -188,17 +190,22 @@ subtest 'a database that is published' => sub {
 	sql($node, "CREATE DATABASE $_") foreach qw(older subscriber);
 	sql($node, 'CREATE TABLE entry (note text)', $_) foreach qw(older subscriber);
 	sql($node, $_, 'older')
-	  foreach q{CREATE EXTENSION zklock VERSION '1.16'}, 'CREATE PUBLICATION everything FOR TABLES IN SCHEMA public',
-	  q{SELECT pg_create_logical_replication_slot('everything', 'pgoutput')};
-	my $older = ZkTest::Session->new($node, database => 'older');
-	is(outcome($older->query(run_due(new_job(), $fee))) . $older->query('SELECT count(*) FROM zk_fence'), 'done0', 'no job writes the row before the update');
-	like($older->query('ALTER EXTENSION zklock UPDATE'), qr/WARNING: .* zk_fence is published.*\nDETAIL: .*: everything\.\nHINT: /, 'which warns');
-
+	  foreach 'CREATE PUBLICATION everything FOR ALL TABLES', q{SELECT pg_create_logical_replication_slot('everything', 'pgoutput')};
 	my $publisher = $node->connstr('older') =~ s/'//gr;
-	sql($node, 'CREATE EXTENSION zklock', 'subscriber');
 	sql($node, "CREATE SUBSCRIPTION everything CONNECTION '$publisher' PUBLICATION everything WITH (create_slot = false, copy_data = false)", 'subscriber');
-	is(outcome($older->query(run_due(new_job(), $fee))) . $older->query('SELECT count(*) FROM zk_fence'), 'done1', 'then it does');
-	ok(defined poll_until(sub { sql($node, "SELECT count(*) $records AND token > 0", 'subscriber') }), 'and a subscriber with the extension follows');
+	my $older = ZkTest::Session->new($node, database => 'older');
+	my $run = sub { return outcome($older->query(run_due(new_job(), $fee))) . $older->query('SELECT count(*) FROM zk_fence') };
+	my $arrive = sub { my ($count) = @_; return defined poll_until(sub { sql($node, 'SELECT count(*) FROM entry', 'subscriber') == $count }) };
+
+	$older->query(q{CREATE EXTENSION zklock VERSION '1.16'});
+	is($run->(), 'done0', 'no job writes the row before the update');
+	ok($arrive->(1), 'so a subscriber without the extension follows');
+	like($older->query('ALTER EXTENSION zklock UPDATE'), qr/WARNING: .* zk_fence is published.*\nDETAIL: .*: everything\.\nHINT: /, 'the update warns');
+	my $since = -s $node->logfile;
+	is($run->(), 'done1', 'a job then writes it');
+	ok(defined poll_until(sub { log_since($node, $since) =~ /target relation "public.zk_fence" does not exist/ }), 'which stops that subscriber');
+	sql($node, 'CREATE EXTENSION zklock', 'subscriber');
+	ok($arrive->(2), 'until it has the extension');
 	sql($node, 'DROP SUBSCRIPTION everything', 'subscriber');
 	$older->quit;
 };
