@@ -330,7 +330,7 @@ sub die_at_gate
 }
 sub open_gate { return $gate->query('SELECT pg_advisory_unlock_all()'); }
 
-new_job('remote target', 'late commit', q{max_delay => '6 hours'});
+new_job('target', 'late commit', q{max_delay => '6 hours'});
 run(1);
 at(6);
 die_at_gate(2);
@@ -369,18 +369,23 @@ ask("SELECT zk_job_pause('$job'), zk_tick_reset('$job', '@{[ night(3) ]}'), zk_j
 at(3, 8);
 like(reopen(2, 2), qr/^0$/m, "$job: and no pause or reset makes it so");
 
+# The coordinator does not learn of the command's end. Its records are put back as they were during the attempt.
 new_job('remote retry', 'ended', q{max_delay => '6 hours'});
 run(1);
 at(2);
-die_at_gate(2);
+$gate->query('SELECT pg_advisory_lock(1)');
+$session->send(sprintf $ways{$way}[1], $job);
+wait_for_waiter($ledger) or die 'the attempt does not wait';
+my %during = map { ($_ => $zk->get($_)) } record_path($job), ROOT . "/.zklock/ticks/$job";
 open_gate();
-poll_until(sub { sql($ledger, "SELECT count(*) FROM work WHERE job = '$job'") == 2 });
+$session->wait;
+$zk->set($_, $during{$_}) foreach keys %during;
 at(2, 8);
 again(2, 2);
 call();
 is(ran() . '; ' . lost(), '1 2 2; 0', "$job: again repeats a command that has ended without its caller");
 
-new_job('remote retry', 'crashed', q{max_delay => '6 hours'});
+new_job('remote retry', 'twice', q{max_delay => '6 hours'});
 limit(1);
 run(1);
 at(3);
