@@ -46,18 +46,20 @@ typedef struct ZklStore
 								 * executed */
 
 	/* The result of the last read. */
-	ZklRecord	record;			/* empty if there is none, or it is invalid */
 	bool		exists;
 	bool		invalid;
 
 	/* For store.c. */
 	int64		version;
 	int			total;
-	char		unchanged[ZKL_RECORD_SIZE];
 	int			conflicts;
 	ZklTime		since;
 	ZklTime		until;			/* if brief */
 	ZklTime		interruptible_at;	/* likewise */
+
+	/* These are large, and must be last. */
+	ZklRecord	record;			/* empty if there is none, or it is invalid */
+	ZklRecord	as_read;		/* for store.c */
 } ZklStore;
 
 extern void zkl_store_init(ZklStore *store, const char *name, ZklStoreUse use);

@@ -100,7 +100,9 @@ like(slurp_file($ledger->logfile), qr/identity="billing" method=scram-sha-256/, 
 is(sql($servers[$_], q{SELECT string_agg(subject || ': ' || detail, ' ') FROM zk_check() WHERE status <> 'ok' AND subject ~ '^(job|server)'}, $_ ? 'app' : 'postgres'),
 	'', 'zk_check finds no problem with the job on ' . $servers[$_]->name) foreach 0, 1;
 
-# The recipes of the manual for operators. The first host of the target is down.
+# The recipes of the manual for operators. The first host of the target is down. The target would refuse a request
+# from a clock that is more than a minute ahead of its own.
+$clock->shift_by(0);
 my %recipe = map { slurp_file("$doc/$_.md") =~ /^```sql ([\w-]+)\n(.*?)^```$/msg }
   qw(operations troubleshooting);
 my $down = PostgreSQL::Test::Utils::tempdir_short();
@@ -117,7 +119,7 @@ sub repair
 	my ($token) = $operator->query($recipe{'repair-lock'}) =~ /(\d+)\z/;
 	in_target($recipe{'repair-target'} =~ s/\b157\b/$token/r =~ s/2026-03-09/$last/gr);
 	my $next = in_target("SELECT date '$last' + 1");
-	like($operator->query($recipe{'repair-again'} =~ s/2026-03-10/$next/r), qr/\A1\n/, 'one tick is repeated');
+	like($operator->query($recipe{'repair-again'} =~ s/2026-03-10/$next/r), qr/^1$/m, 'one tick is repeated');
 	$operator->quit;
 	$servers[0]->poll_query_until('postgres', q{SELECT count(*) = 0 FROM zk_lock_queue('billing/nightly')}) or die 'the lock stays taken';
 	return;

@@ -47,7 +47,7 @@ my %faults = (
 	'an added tick leaves no gap' => [ 11, 'change.c', '(void) store_lost(change, record, ZKL_CALENDAR_NEVER); zkl_status_exclude', 'zkl_status_exclude' ],
 	'max_attempts leaves no gap' => [ 11, 'status.c', 'list_given_up(record, failures, now);', '(void) 0;' ],
 	'a reopened tick in the target runs again' => [ 10, 'call.c', 'zkl_status_find_done(record, call->found_done, caller, call->now);', '(void) 0;' ],
-	'a reopened tick without retry runs again' => [ 1, 'call.c', 'if (call->mode == ZKL_JOB_NO_RETRY) zkl_status_close_gap', 'if (false) zkl_status_close_gap' ],
+	'a reopened tick without retry runs again' => [ 12, 'call.c', 'if (call->mode == ZKL_JOB_NO_RETRY) zkl_status_close_gap', 'if (false) zkl_status_close_gap' ],
 	'a reopened tick moves the last tick back' => [ 10, 'status.c', 'report->tick_is_over && !report->is_behind', 'report->tick_is_over' ],
 	'a reopened tick waits for another caller' => [ 10, 'call.c', '.failures == 0) return true;', '.failures < 0) return true;' ],
 	'a reopened command that has reached its end runs again' => [ 1, 'gaps.c', 'gap->claim == token', 'false' ],
