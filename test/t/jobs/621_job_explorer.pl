@@ -45,7 +45,7 @@ my %faults = (
 	'a command that has reached its end runs again' => [ 1, 'ticks.c', 'return ticks->has_unfinished &&', 'return false &&' ],
 	'the end of another command counts' => [ 2, 'ticks.c', ' && ticks->token == token;', ';' ],
 	'an added tick leaves no gap' => [ 11, 'change.c', '(void) store_lost(change, record, ZKL_CALENDAR_NEVER); zkl_status_exclude', 'zkl_status_exclude' ],
-	'max_attempts leaves no gap' => [ 11, 'status.c', 'list_given_up(record, failures, now);', '(void) 0;' ],
+	'max_attempts leaves no gap' => [ 11, 'status.c', 'zkl_gaps_insert(gaps, &single);', '(void) single;' ],
 	'a reopened tick in the target runs again' => [ 10, 'call.c', 'zkl_status_find_done(record, call->found_done, caller, call->now);', '(void) 0;' ],
 	'a reopened tick without retry runs again' => [ 12, 'call.c', 'if (call->mode == ZKL_JOB_NO_RETRY) zkl_status_close_gap', 'if (false) zkl_status_close_gap' ],
 	'a reopened tick moves the last tick back' => [ 10, 'status.c', 'report->tick_is_over && !report->is_behind', 'report->tick_is_over' ],
