@@ -65,8 +65,8 @@ END
 
 my %current = map { $_ => 1 } interface_of('postgres');
 
-# zk_job_runs has a second form since 1.16, which no call of the first can match. The changelog has the step for GRANT.
-$current{s/overloads 2$/overloads 1/r} = 1 foreach grep { /^routine zk_job_runs:/ } keys %current;
+# These have got a second form, which no call of the first can match. The changelog has the step for GRANT.
+$current{s/overloads 2$/overloads 1/r} = 1 foreach grep { /^routine zk_job_(?:runs|reopen):/ } keys %current;
 foreach my $release (@ZkRelease::RELEASES)
 {
 	$installation->create_extension($node, $release, $release);
