@@ -62,8 +62,10 @@ is(job($node_b, 'fails', 'state, failures, skipped_to'), "overdue|0|$t1", 'a ski
 $s->query(run_due('fails', 'SELECT 1/0') . "; SELECT zk_job_skip('fails', '$t1')");
 is(job($node_b, 'fails', 'state'), 'failing', 'a repeated skip changes nothing');
 like($s->query(q{SELECT zk_job_skip('fails', now() + '1 min')}), qr/ERROR:  22023/, 'a future skip is refused');
-is($s->query("SELECT zk_job_skip('fails', '$t0')"), $t1, 'an earlier time undoes a skip');
-is($s->query(run_due('fails', 'SELECT')), "done|$t2", 'and the ticks run');
+is($s->query("SELECT zk_job_skip('fails', '$t0')"), $t2, 'undoing a skip opens no tick that a claim has passed');
+is(job($node_b, 'fails', 'skipped_to, lost_ticks'), "$t0|1", 'that tick is lost');
+$s->query("SELECT zk_job_dismiss('fails', '$t1', '$t1')");
+is($s->query(run_due('fails', 'SELECT')), "done|$t2", 'and the open one runs');
 is(job($node_b, 'fails', 'state, failures, last_error'), 'idle|0|a: 22012: division by zero', 'a success ends the failure');
 
 $s->query(schedule_hourly('lost', q{mode => 'no retry'}) . ';' . run_due('lost', 'SELECT 1/0'));
@@ -118,7 +120,7 @@ $s->query("SELECT zk_job_schedule('fails', '7 minutes', first_at => '$t0')");
 like($s->query(run_due('fails', 'SELECT')), qr/ERROR:  55000: the last tick .* is not in this schedule/, 'a recorded tick outside the schedule is refused');
 like(job($node_b, 'fails', 'state, last_error'), qr/^failing\|the last tick is not in the schedule/, 'and shown');
 $s->query(q{SELECT zk_job_skip('fails', now())});
-is(job($node_b, 'fails', 'state, last_error'), 'idle|', 'a skip ends that');
+like(job($node_b, 'fails', 'state, last_error'), qr/^idle\|\d+ ticks were missed/, 'a skip ends that, and keeps the closed ticks lost');
 
 # A reset to a time that is no tick
 foreach my $mode ('retry', 'no retry', 'target')

@@ -72,6 +72,8 @@ my @cases = (
 	[ 'idle', $schedule, 'SELECT zk_job_pause(NAME), zk_job_skip(NAME, now()), zk_job_resume(NAME)', $state ],
 	[ qr/^done\|/, $schedule, 'SELECT zk_job_skip(NAME, now()), zk_job_add_tick(NAME)', q{CALL zk_job_run_due(NAME, 'SELECT')} ],
 	[ '3', $schedule, q{SELECT zk_job_set_retry(NAME, '1 min', 3)}, 'SELECT max_attempts FROM zk_jobs WHERE name = NAME' ],
+	[ qr/55000: .* is not recorded as missed/, $schedule, "SELECT zk_job_reopen(NAME, $day)" ],
+	[ '1', $lock, "SELECT count(*) FROM zk_fence_job(NAME, $token, 'enter')" ],
 	[ '', $schedule, 'SELECT zk_job_unschedule(NAME)', $state ],
 	[ 'done|7', $schedule, q{CALL zk_job_run_due(NAME, $$SELECT zk_batch_stop_at('infinity'), zk_job_progress(7)$$)},
 		'SELECT outcome, rows_done FROM zk_job_runs(NAME)' ],
