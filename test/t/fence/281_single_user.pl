@@ -21,8 +21,8 @@ my $setup = join '', map { "$_\n" } 'CREATE EXTENSION zklock', 'CREATE EXTENSION
   q{CREATE FUNCTION demand() RETURNS void LANGUAGE sql AS 'SELECT zk_fence_require(''books'')'},
   q{CREATE FUNCTION note_guard() RETURNS trigger STABLE LANGUAGE plpgsql AS 'BEGIN PERFORM demand(); RETURN NULL; END'},
   'CREATE TRIGGER guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON note EXECUTE FUNCTION note_guard()';
-IPC::Run::run([ 'postgres', '--single', '-F', '-D', $node->data_dir, '-c', 'exit_on_error=on', 'postgres' ], '<', \$setup, '>&', \my $output)
-  or BAIL_OUT('single-user mode has failed');
+IPC::Run::run([ 'postgres', '--single', '-D', $node->data_dir, '-c', 'exit_on_error=on', 'postgres' ], '<', \$setup, '>&', \my $output)
+  or die 'single-user mode has failed';
 $node->append_conf('postgresql.conf', join "\n", q{shared_preload_libraries = 'zklock'}, q{zklock.hosts = '} . $zk->hosts . q{'},
 	'zklock.session_timeout = 40s', on_etcd() ? () : 'zklock.server_tick_time = 2s');
 $node->start;
