@@ -63,8 +63,7 @@ $s->query(run_due('fails', 'SELECT 1/0') . "; SELECT zk_job_skip('fails', '$t1')
 is(job($node_b, 'fails', 'state'), 'failing', 'a repeated skip changes nothing');
 like($s->query(q{SELECT zk_job_skip('fails', now() + '1 min')}), qr/ERROR:  22023/, 'a future skip is refused');
 is($s->query("SELECT zk_job_skip('fails', '$t0')"), $t2, 'undoing a skip opens no tick that a claim has passed');
-is(job($node_b, 'fails', 'skipped_to, lost_ticks'), "$t0|1", 'that tick is lost');
-$s->query("SELECT zk_job_dismiss('fails', '$t1', '$t1')");
+is(job($node_b, 'fails', 'skipped_to, lost_ticks'), "$t0|0", 'that tick stays skipped');
 is($s->query(run_due('fails', 'SELECT')), "done|$t2", 'and the open one runs');
 is(job($node_b, 'fails', 'state, failures, last_error'), 'idle|0|a: 22012: division by zero', 'a success ends the failure');
 
