@@ -42,7 +42,7 @@ SELECT outcome, error FROM zk_job_runs('regress/backup');
 SELECT zk_job_reopen('regress/backup', '2024-02-29 02:00');
 SELECT zk_job_dismiss('regress/backup', '-infinity', 'infinity');
 
--- A skip gives up the ticks until a time, and returns the next one.
+-- A skip passes the ticks until a time, and returns the next one.
 SELECT zk_job_skip('regress/backup', now()) > now() AS is_in_future;
 
 -- zk_job_run, which had its schedule in the call, only says what to call instead.

@@ -44,6 +44,11 @@ LANGUAGE C VOLATILE PARALLEL UNSAFE COST 10000;
 COMMENT ON FUNCTION @extschema@.zk_job_dismiss(text, timestamptz, timestamptz) IS
 'stop reporting the lost ticks of a range; returns their number';
 
+COMMENT ON FUNCTION @extschema@.zk_job_skip(text, timestamptz) IS
+'skip the open ticks of a job at or before a time; returns its next tick';
+
+COMMENT ON COLUMN @extschema@.zk_jobs.skipped_to IS 'time up to which no tick is open';
+COMMENT ON COLUMN @extschema@.zk_jobs.max_attempts IS 'failed attempts after which a tick is given up';
 COMMENT ON COLUMN @extschema@.zk_jobs.missed_at IS 'when ticks were last found closed without a start; NULL if none of those is still lost';
 COMMENT ON COLUMN @extschema@.zk_jobs.given_up_at IS 'when a tick last reached max_attempts, or was found closed and unfinished; NULL if none of those is still lost';
 COMMENT ON COLUMN @extschema@.zk_jobs.lost_ticks IS 'past ticks that are neither done, open nor skipped';

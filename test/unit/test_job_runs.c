@@ -327,7 +327,7 @@ test_cause(void)
 	record.max_attempts = 1;
 	fail_attempt(&record, 9, "late", ZKL_ERROR_IS_OMITTED);
 	CHECK_STR(zkl_status_shown_error(&record, NULL, NOW + 2 * ZKL_GAP_PERIOD),
-			  "the tick is skipped after 1 failed attempt; its cause", "max_attempts names the cause");
+			  "the tick is given up after 1 failed attempt; its cause", "max_attempts names the cause");
 }
 
 /* Starts an attempt, and lets it succeed with a warning. Its report is applied twice. */

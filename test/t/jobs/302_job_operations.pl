@@ -109,7 +109,7 @@ is($s->query(schedule_hourly('changed') . q{; SELECT zk_job_schedule('changed', 
 like($s->query("SELECT zk_job_schedule('changed', $_)"), qr/ERROR:  55000: .* requires a first_at/, "$_ is refused")
   foreach q{'2 hours', 'Asia/Tokyo'}, q{'2 hours', mode => 'no retry'}, q{'1 hour', 'Asia/Tokyo'}, q{'1 hour', mode => 'target'}, "'1 hour', first_at => '$t1'", "'\@daily', first_at => '$t2'";
 is(job($node_b, 'changed', '*'), $row, 'none of these changes the job');
-like($s->query(q{SELECT zk_job_schedule('changed', '@yearly', first_at => now())}), qr/WARNING: .* gives up the ticks.*first of them is \Q$t0/s, 'a change warns of due ticks');
+like($s->query(q{SELECT zk_job_schedule('changed', '@yearly', first_at => now())}), qr/WARNING: .* drops the ticks.*first of them is \Q$t0/s, 'a change warns of due ticks');
 is($s->query(run_due('changed', 'SELECT')), 'not due|', 'and gives them up');
 is($s->query("SELECT zk_job_schedule('retry', '1 day', max_delay => '3 days', first_at => '$t3')"), $t3, 'there is no warning if none was due');
 

@@ -22,7 +22,7 @@ $zk->set(record_path('garbage'), '{"mode":');
 like($s->query($_), qr/ERROR:  55000: $coordinator has an invalid record of job "garbage"/, "invalid record: $_")
   foreach run_due('garbage', 'SELECT'), schedule_hourly('garbage');
 is(job($node, 'garbage', 'state, last_error IS NOT NULL'), 'failing|t', 'it raises an alert');
-my $gives_up = qr/WARNING:  01000: job "\w+" gives up any ticks of its old schedule that were due\nDETAIL:  They cannot be computed, because/;
+my $gives_up = qr/WARNING:  01000: job "\w+" drops any ticks of its old schedule that were due\nDETAIL:  They cannot be computed, because/;
 like($s->query(q{SELECT zk_job_unschedule('garbage')}), qr/\A[^\n]*$gives_up its record is invalid\..*^t\z/ms, 'and can be removed, with a warning');
 
 sub lose_zone { return $zk->set(record_path('zone'), $zk->get(record_path('zone')) =~ s{UTC}{Mars/Olympus}r); }

@@ -32,7 +32,7 @@ sub attempt
 	sql($node, schedule_hourly('job' . ++$count, "mode => '$mode'"));
 	my $answer = $s->query(run_due("job$count", "INSERT INTO ledger.entry VALUES (1); $command",
 			$mode eq 'target' ? q{target => 'ledger.zk_fence_remote'} : ()));
-	my ($outcome) = $answer =~ /(?|ERROR:  (0A000): a job with a target cannot call dblink_exec|^(done)\|)/m;
+	my ($outcome) = $answer =~ /(?|ERROR:  (0A000): a job in mode "target" cannot call dblink_exec|^(done)\|)/m;
 	return ($outcome // $answer) . ' ' . sql($ledger, 'SELECT (SELECT count(*) FROM fee), count(*) FROM entry');
 }
 

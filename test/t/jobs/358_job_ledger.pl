@@ -242,7 +242,7 @@ new_job('remote retry', 'moved', q{max_delay => '3 days'});
 run(1);
 fail_at(2 .. 4);
 at(4, 10);
-like(schedule('0 6 * * *', q{max_delay => '3 days'}), qr/gives up the ticks of its old schedule/, "$job: a change drops three open nights");
+like(schedule('0 6 * * *', q{max_delay => '3 days'}), qr/drops the ticks of its old schedule/, "$job: a change drops three open nights");
 at(5, 4), call();
 is(ran() . '; ' . lost(), '1 5.17; 3', "$job: they are lost");
 like(reopen(2, 4), qr/55000: .* belongs to an earlier schedule/, "$job: and cannot be reopened");

@@ -105,7 +105,7 @@ foreach my $mode (qw(retry target))
 	foreach my $name ("reply $mode", "reply $mode, then a skip")
 	{
 		$s->query(schedule_hourly($name, "mode => '$mode'") . "; SELECT zk_job_set_retry('$name', max_attempts => 1);" . due($name, $mode, 'SELECT 1/0'));
-		like(job($node_b, $name, 'last_error'), qr/^the tick is skipped/, "$name: the tick seems skipped");
+		like(job($node_b, $name, 'last_error'), qr/^the tick is given up/, "$name: the tick seems given up");
 		set_progress($name, $mode, $t2);
 		$s->query("SELECT zk_job_skip('$name', now()), zk_job_set_retry('$name')") if $name =~ /skip/;
 		like($s->query(due($name, $mode)) . job($node_b, $name, 'state, last_tick, last_error'), qr/^not due\|idle\|\Q$t2\E\|the tick is done despite/,
@@ -201,7 +201,7 @@ like($s->query(due('covered', 'target')), qr/ERROR:  55000: .* has no row/, 'wit
 $added = add_tick('covered');
 like($s->query(due('covered', 'target')) . runs('covered'), qr/WARNING: .* lacks .*^done\|\Q$added\E4\|4\z/ms, 'a later tick runs');
 
-foreach my $case ([ delayed => q{retry_delay => '1 h'}, 'busy', 'a' ], [ limited => 'max_attempts => 1', 'not due', 'the tick is skipped' ])
+foreach my $case ([ delayed => q{retry_delay => '1 h'}, 'busy', 'a' ], [ limited => 'max_attempts => 1', 'not due', 'the tick is given up' ])
 {
 	my ($name, $setting, $outcome, $beginning) = @$case;
 	finished_job("$name, no row", 'target');
@@ -225,7 +225,7 @@ foreach my $name (sort keys %removed)
 	my ($first, $setup) = @{ $removed{$name} };
 	$other->query($setup);
 	forget_schedule($zk, $name) if $name eq 'unstored';
-	like($s->query("SELECT zk_job_unschedule('$name')"), qr/WARNING: .* gives up ticks that are due and not done\nDETAIL:  The first of them is \Q$first/,
+	like($s->query("SELECT zk_job_unschedule('$name')"), qr/WARNING: .* drops ticks that are due and not done\nDETAIL:  The first of them is \Q$first/,
 		"$name: zk_job_unschedule names the first tick that it gives up");
 }
 $other->query(q{SELECT zk_job_end('behind')});

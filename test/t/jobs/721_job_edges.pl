@@ -63,7 +63,7 @@ foreach my $mode ('no retry', 'retry', 'target')
 	my $path = record_path("missed $mode");
 	$zk->set($path, $zk->get($path) =~ s/"since":\d+/'"since":' . ($^T - 150 * 60) . '000000'/er);
 	is($s->query(due("new $mode", $mode)), "done|$t2", "$mode: ticks that closed before the registration are not missed");
-	like($s->query(due("missed $mode", $mode)), qr/WARNING: .* skips 2 ticks before \Q$t2/, "$mode: missed first ticks are reported");
+	like($s->query(due("missed $mode", $mode)), qr/WARNING: .* has missed 2 ticks before \Q$t2/, "$mode: missed first ticks are reported");
 	unlike($zk->get($path), qr/since/, "$mode: the first tick removes the key");
 }
 

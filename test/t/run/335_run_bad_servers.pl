@@ -63,7 +63,7 @@ my @cases = map { [ $_->[0], $_->[1], start(@$_[ 2 .. $#$_ ]) ] } (
 like(result($_->[2]), $_->[1], $_->[0]) foreach @cases;
 
 sql($good, schedule_hourly('gap') . q{; SELECT zk_tick_reset('gap', '} . tick(0) . q{')});
-like(result(ZkRun->start($good, qw(-q -g 4s -U jobs --job gap -- echo ran))), qr/\A0\|ran\n\|zklock-run: WARNING:  job "gap" skips 1 tick/,
+like(result(ZkRun->start($good, qw(-q -g 4s -U jobs --job gap -- echo ran))), qr/\A0\|ran\n\|zklock-run: WARNING:  job "gap" has missed 1 tick/,
 	'a missed tick is reported, also with --quiet');
 
 sub hosts { my @servers = @_; return ('--host', join(',', map { $_->host } @servers), '-p', join ',', map { $_->port } @servers); }
