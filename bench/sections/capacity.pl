@@ -293,6 +293,9 @@ END
 		wrapped('Each scheduled job keeps up to 2 kB of attempts in the coordinator, outside the limit of 10,000 records. On etcd, a tick '
 			. 'adds about 4 kB until compaction, or half of that if `zklock.job_history` is off.'),
 		"\n",
+		wrapped('In mode `target`, each call reads the target, even if nothing is due. A scheduler such as pg_cron opens a new '
+			. 'session for each call, so each one logs in there.'),
+		"\n",
 		wrapped(how_made(sprintf 'Each figure is from one measurement, and a rate is from a run of %d s, on %s.', 2 * $seconds,
 				$most_nodes == 1 ? 'one node' : "$most_nodes nodes")));
 	return;

@@ -104,7 +104,8 @@ is(sql($servers[$_], q{SELECT string_agg(subject || ': ' || detail, ' ') FROM zk
 # from a clock that is more than a minute ahead of its own.
 $clock->shift_by(0);
 my %recipe = map { slurp_file("$doc/$_.md") =~ /^```sql ([\w-]+)\n(.*?)^```$/msg }
-  qw(operations troubleshooting);
+  qw(operations job-repair);
+s/'billing'/'billing\/nightly'/g, s/Helsinki/Berlin/g, s/invoice/entry/ foreach values %recipe;
 my $down = PostgreSQL::Test::Utils::tempdir_short();
 sql($_, 'UPDATE cron.job SET active = false') foreach @servers;
 sql($servers[0], $recipe{'target-hosts'} =~ s/ledger1\.example,ledger2\.example/$down,$host/r);
@@ -116,10 +117,11 @@ my ($last, $before) = split /\|/, in_target('SELECT max(day), max(day) - 1 FROM 
 sub repair
 {
 	my $operator = ZkTest::Session->new($servers[0]);
-	my ($token) = $operator->query($recipe{'repair-lock'}) =~ /(\d+)\z/;
-	in_target($recipe{'repair-target'} =~ s/\b157\b/$token/r =~ s/2026-03-09/$last/gr);
 	my $next = in_target("SELECT date '$last' + 1");
-	like($operator->query($recipe{'repair-again'} =~ s/2026-03-10/$next/r), qr/^1$/m, 'one tick is repeated');
+	my ($token, $count) = $operator->query($recipe{'repeat-request'} =~ s/2026-03-1\d/$next/gr) =~ /^(\d+)$/mg;
+	is($count, 1, 'one tick is repeated');
+	in_target($recipe{'repeat-delete'} =~ s/\b41\b/$token/r =~ s/2026-03-1\d/$last/gr);
+	$operator->query($recipe{'repeat-resume'});
 	$operator->quit;
 	$servers[0]->poll_query_until('postgres', q{SELECT count(*) = 0 FROM zk_lock_queue('billing/nightly')}) or die 'the lock stays taken';
 	return;
@@ -135,9 +137,9 @@ is(in_target('SELECT * FROM entry ORDER BY day'), $entries, 'each night is there
 in_target("SELECT zk_fence_once_reset('billing/nightly', '$last 02:00 Europe/Berlin')");
 in_target('REVOKE INSERT ON entry FROM billing');
 like(call_as_billing(), qr/permission denied/, 'a tick fails');
-like(sql($servers[0], $recipe{'job-state'}), qr/^failing\|.*42501/, 'the state shows that');
+like(sql($servers[0], $recipe{why}), qr/\|failing\|.*42501/, 'the state shows that');
 sql($servers[0], $recipe{'skip-tick'});
-like(call_as_billing(), qr/^not due\|/, 'the tick is given up');
+like(call_as_billing(), qr/^not due\|/, 'the tick is skipped');
 
 like(sql($servers[0], q{SELECT zk_job_add_tick('billing/nightly');} . $state), qr{\A(.+)\nidle\|[^|]*\|\1\|}, 'an additional run can be requested');
 

@@ -1,4 +1,4 @@
-# The job of doc/job-commands.md meets each failure of "When a machine fails" in doc/job-rules.md, in the middle
+# The job of doc/job-commands.md meets each failure of "When a machine fails" in doc/operations.md, in the middle
 # of a transaction, and each account is billed once. This gives the times of that section. Meanwhile, connections
 # with each of the manual's TCP values survive an outage of 30 s. The cases "remote" have no setting, and
 # do the work with one statement of zk_job_run_remote.
@@ -35,7 +35,7 @@ plan skip_all => 'this user cannot filter packets in a network namespace' unless
 plan skip_all => 'no pgbouncer' unless has_pgbouncer();
 require_packages();    # pg_cron and openssl
 
-my %block = named_blocks('test/perl/billing.md', map { "doc/$_.md" } qw(job-commands job-rules fencing-rules install applications));
+my %block = named_blocks('test/perl/billing.md', map { "doc/$_.md" } qw(job-commands operations fencing-rules install applications));
 my $zk = coordinator(tick => 500, proxy => 1)->start;
 my %node = map { ($_ => installed_server($_, $zk)) } qw(pg1 pg2 pg3);
 foreach my $host (qw(pg2 pg3))
@@ -114,7 +114,7 @@ sub adapted
 		$text =~ s/_due\(.*/_remote('$case', 'UPDATE account SET balance = balance + due, due = 0', 'ledger');/;
 	}
 
-	# This case takes its options from doc/job-rules.md.
+	# This case takes its options from doc/operations.md.
 	$text = $block{'server-options'} if $case eq 'outage' && $name eq 'billing-options';
 	return $text if $host ne $case{$case}{host};
 

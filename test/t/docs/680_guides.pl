@@ -33,7 +33,7 @@ local $ENV{PGTZ} = 'UTC';
 
 my ($server, $zk) = start_trial($clock);
 sql($server, $_) foreach q{ALTER SYSTEM SET log_line_prefix = '%m [%p] %e '}, 'SELECT pg_reload_conf()';
-my %guide = named_blocks('doc/scheduled-jobs.md');
+my %guide = named_blocks('doc/scheduled-jobs.md', 'doc/job-repair.md');
 
 sub in_bank { my ($query) = @_; return sql($server, $query, 'bank'); }
 
@@ -66,31 +66,22 @@ in_bank(q{BEGIN; SELECT zk_xact_lock_acquire('billing'); TRUNCATE invoice; COMMI
 my $nights = q{SELECT string_agg(current_date - day || ':' || amount, ' ' ORDER BY day)
 	FROM (SELECT day, sum(amount) AS amount FROM invoice GROUP BY day) AS night};
 
-sub be_down_for_four_days
-{
-	is(in_bank($nights), '1:107', 'the added tick has billed yesterday');
-	$clock->shift_by($shift += 4 * DAY);
-	await_calls(q{SELECT count(*) = 3 FROM zk_jobs
-		WHERE name <> 'total' AND last_tick > now() - interval '1 day' AND state = 'idle'});
-	is(in_bank($nights), '5:107 3:107 2:107 1:107', 'pg_cron catches up on the three open nights');
-	is(sql($server, q{SELECT DISTINCT status FROM zk_check() WHERE subject = 'job "billing"' AND detail ~ 'missed'}),
-		'warning', 'zk_check() reports the missed one');
-	return;
-}
-
-on_trial('doc/scheduled-jobs.md', before => { missed => \&be_down_for_four_days });
-await_calls(q{SELECT lost_ticks = 0 FROM zk_jobs WHERE name = 'billing'});
-is(in_bank($nights), '5:107 4:107 3:107 2:107 1:107', 'and then on the reopened one');
-is(in_bank('SELECT count(DISTINCT day), count(*) FROM interest'), '3|6', 'the job that commits has done its work');
+on_trial('doc/scheduled-jobs.md');
+is(in_bank($nights), '1:107', 'the added tick has billed yesterday');
+$clock->shift_by($shift += 4 * DAY);
+await_calls(q{SELECT count(*) = 3 FROM zk_jobs
+	WHERE name <> 'total' AND last_tick > now() - interval '1 day' AND state = 'idle'});
+is(in_bank($nights), '5:107 4:107 3:107 2:107 1:107', 'pg_cron catches up on four nights');
+is(in_bank('SELECT count(DISTINCT day), count(*) FROM interest'), '4|8', 'the job that commits has done its work');
 answer_becomes($server, q{SELECT string_agg(DISTINCT status, ' ') FROM cron.job_run_details}, 'succeeded',
 	'no call has failed');
 ok($server->poll_query_until('bank', q{SELECT vacuum_count = 1 FROM pg_stat_user_tables WHERE relname = 'interest'}),
 	'VACUUM has not skipped its table');
-is(in_bank(q{SET ROLE teller; CALL pay_interest(now()); SELECT count(*) FROM interest}), 6, 'the interest is safe to repeat');
+is(in_bank(q{SET ROLE teller; CALL pay_interest(now()); SELECT count(*) FROM interest}), 8, 'the interest is safe to repeat');
 
 my ($call_here) = $guide{here} =~ /^(CALL .*)/m;
 like(in_bank("SET ROLE teller; \n$call_here"), qr/^done\|/, 'an ordinary role runs the job in its own database');
-is(in_bank('SELECT count(*), min(amount) FROM daily_total'), '3|107', 'once for each open night');
+is(in_bank('SELECT count(*), min(amount) FROM daily_total'), '4|107', 'once for each open night');
 
 # In Helsinki, summer time begins after the tick of March 30. The next tick has that date too in UTC.
 is(in_bank(<<'END'), "2025-03-28\n2025-03-29\n2025-03-30", 'no day is billed twice when the clocks change');
@@ -109,20 +100,20 @@ my %fencing = named_blocks('doc/fencing.md');
 my $presents = join '', $fencing{'present-first'} =~ /^(SELECT zk_.*\n)/mg;
 like(sql($server, sprintf($other, $presents), 'jobs'), qr/^done\|/, 'unless it acquires that lock');
 
-# The queries under "Did it run?" must show a job whose calls fail.
+# The queries under "Why does it fail?" must show a job whose calls fail.
 sql($server, q{ALTER USER MAPPING FOR runner SERVER bank OPTIONS (SET password 'wrong')}, 'jobs');
 sql($server, q{SELECT zk_job_add_tick('billing')});
 approach_next_minute();
 answer_becomes($server, $guide{calls}, qr/\Abilling\|failed\|ERROR: .*could not establish connection.*^interest\|succeeded\|/ms,
 	'the query of the calls shows the job that fails');
-like(sql($server, $guide{state}), qr/could not .*\|\d{4}-/s, 'and zk_jobs shows its error');
+like(sql($server, $guide{why}), qr/could not .*\|\d{4}-/s, 'and zk_jobs shows its error');
+like(($server->psql('jobs', $guide{'prove-login'}))[2], qr/password authentication failed/, 'the proof of the login fails too');
 sql($server, q{ALTER USER MAPPING FOR runner SERVER bank OPTIONS (SET password 'change me')}, 'jobs');
 sql($server, 'UPDATE cron.job SET active = false');
 answer_becomes($server, q{SELECT count(*) FROM cron.job_run_details WHERE end_time IS NULL}, 0, 'the calls end');
 
-my @controls = slurp_file('doc/scheduled-jobs.md') =~ /^- `(zk_job_\w+\('billing'.*?\))`/mg;
-is(scalar @controls, 5, 'the guide lists the controls');
-is(($server->psql('postgres', "SELECT $_"))[0], 0, "$_ runs") foreach @controls;
+sql($server, $guide{'retire-calls'});
+is(sql($server, $guide{retire} . q{SELECT count(*) FROM cron.job WHERE jobname = 'billing'}), "t\n0", 'the job is retired');
 
 # The README's first block
 my %readme = named_blocks('README.md');

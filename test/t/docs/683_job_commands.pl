@@ -118,9 +118,9 @@ is(balances(), '20|3000', 'and it does its work');
 is(problems('pg2'), '', 'zk_check() accepts the job');
 is(sql($ledger, q{SELECT detail FROM zk_check() WHERE status <> 'ok'}), '', 'and the guard');
 
-# The query of doc/scheduled-jobs.md shows a disabled entry, and the remedy of doc/job-rules.md works.
-my %linked = named_blocks('doc/scheduled-jobs.md');
-my ($enable) = slurp_file('doc/job-rules.md') =~ /`(SELECT cron\.alter_job.* = )/;
+# The query of doc/job-repair.md shows a disabled entry, and its remedy works.
+my %linked = named_blocks('doc/scheduled-jobs.md', 'doc/job-repair.md');
+my ($enable) = slurp_file('doc/job-repair.md') =~ /`(SELECT cron\.alter_job.* = )/;
 sql($node{pg2}, $enable =~ s/true/false/r . q{'billing'});
 like(sql($node{pg2}, $linked{calls}), qr/^billing\|disabled/, 'a disabled entry does not show its last success');
 sql($node{pg2}, $enable . q{'billing'});

@@ -1,5 +1,5 @@
 # The beginning and the end of a job: its registration beside a taken lock, a missed first tick, and a
-# call that cannot go on after a completed tick. The recipes of doc/job-rules.md are run too.
+# call that cannot go on after a completed tick. The recipes of the manual are run too.
 
 use strict;
 use warnings;
@@ -120,7 +120,8 @@ like($s->query(due('second fails', 'retry', "SELECT 1 / (\$1 = '$t0')::int")), q
 	'the error of a later attempt names the completed tick');
 
 # The recipes
-my %block = named_blocks('doc/job-rules.md');
+my %block = named_blocks('doc/job-repair.md');
+s/'billing'/'report'/g foreach values %block;
 $s->query(register('vacuum', 'retry'));
 like($s->query(run_due('vacuum', $_)), qr/ERROR:  25001: .*HINT: .*zk_job_run_remote/s, "$_: the error has a hint")
   foreach 'VACUUM', 'REINDEX DATABASE postgres', 'DO $$ BEGIN VACUUM; END $$';
@@ -131,8 +132,8 @@ CREATE EXTENSION dblink;
 CREATE SERVER shop FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '@{[ $node->host ]}', port '@{[ $node->port ]}', dbname 'postgres');
 CREATE USER MAPPING FOR CURRENT_USER SERVER shop
 END
-my ($schedule_vacuum, $call_vacuum) = $block{vacuum} =~ /^((?:SELECT|CALL) .*)/mg;
-sql($node, $schedule_vacuum);
+sql($node, q{SELECT zk_job_schedule('vacuum/invoice', '0 3 * * *')});
+my $call_vacuum = q{CALL zk_job_run_remote('vacuum/invoice', 'VACUUM invoice', server => 'shop')};
 foreach my $call ($call_vacuum, $call_vacuum =~ s/VACUUM invoice/CREATE INDEX CONCURRENTLY ON invoice (n)/r)
 {
 	sql($node, q{SELECT zk_job_add_tick('vacuum/invoice')});
@@ -140,24 +141,15 @@ foreach my $call ($call_vacuum, $call_vacuum =~ s/VACUUM invoice/CREATE INDEX CO
 }
 is(sql($node, q{SELECT pg_stat_get_vacuum_count('invoice'::regclass)}), 1, 'VACUUM has run there once');
 
-sql($node, <<'END');
-CREATE TABLE steps (n serial, step text);
-CREATE PROCEDURE load_orders(tick timestamptz) LANGUAGE sql AS $$ INSERT INTO steps (step) VALUES ('load') $$;
-CREATE PROCEDURE make_report(tick timestamptz) LANGUAGE sql AS $$ INSERT INTO steps (step) VALUES ('report') $$;
-END
-$s->query(schedule_hourly($_)) foreach qw(load report);
-like($s->query($block{'after-job'}), qr/ERROR: .*load has not finished/, 'a job waits for another one');
-$s->query(run_due('load', 'CALL load_orders($1)'));
-is($s->query($block{'after-job'}) . sql($node, q{SELECT string_agg(step, ' ' ORDER BY n) FROM steps}), "done|${t2}load report", 'and runs after it');
-
+$s->query(schedule_hourly('report') . ';' . run_due('report', 'SELECT'));
 $gate->query('SELECT pg_advisory_lock(1)');
 $s->query(q{SELECT zk_job_add_tick('report')});
 $runner->send(run_due('report', 'CALL gate()'));
 wait_for_waiter($far);
-unlike($s->query($block{'stop-job'}), qr/ERROR/, 'an operator stops a running job');
+unlike($s->query($block{pause}), qr/ERROR/, 'an operator stops a running job');
 like($runner->wait, qr/ERROR:  ZK001/, 'its attempt is aborted');
 is($s->query(run_due('report', 'SELECT')), 'paused|', 'and does not start again');
-$s->query($block{'give-up-tick'});
+$s->query($block{skip} . $block{resume});
 is($s->query(run_due('report', 'SELECT')) . job($node, 'report', 'state'), 'not due|idle', 'nor after a skip and the end of the pause');
 
 $_->quit foreach $s, $other, $runner, $gate;

@@ -16,7 +16,7 @@ my ($s, $runner, $middle) = map { ZkTest::Session->new($node) } 1 .. 3;
 my $holder = ZkTest::Session->new($other);
 my $monitor = ZkTest::Session->new($node);
 $monitor->query('SET ROLE pg_monitor');
-my %manual = named_blocks('doc/troubleshooting.md');
+my %manual = named_blocks('doc/job-repair.md');
 
 $s->query(join ';', (map { schedule_hourly($_) } qw(overdue failing idle paused foreign row)),
 	run_due('failing', 'SELECT 1 / 0'), run_due('idle', 'SELECT'), q{SELECT zk_job_pause('paused')});
@@ -31,7 +31,7 @@ foreach my $name (sort keys %addition)
 	$runner->send("SELECT zk_xact_lock_acquire('$name')");
 	nodes_become($zk, $name, 2) // die 'the waiter does not queue';
 	is($monitor->query("SELECT $columns FROM zk_jobs WHERE name = '$name'"), $before . $addition{$name}, "$name: the row while the lock is held");
-	like($monitor->query($manual{'not-run'}), qr/^$name\|$name\|.*\|b\|@{[ $holder->backend ]}\|zktest\|$/m, "$name: the manual's query names the holder");
+	like($monitor->query($manual{why}), qr/^$name\|$name\|.*\|b\|@{[ $holder->backend ]}\|zktest\|$/m, "$name: the manual's query names the holder");
 	$holder->query('SELECT zk_lock_release_all()');
 	$runner->wait;
 	job_becomes($node, $name, $columns, $before);
@@ -56,7 +56,7 @@ sub chain_becomes
 {
 	my ($pattern, $label) = @_;
 	my $chain;
-	poll_until(sub { (($chain) = $monitor->query($manual{'not-run'}) =~ /^row\|.*\|(.*)$/m) && $chain =~ $pattern });
+	poll_until(sub { (($chain) = $monitor->query($manual{why}) =~ /^row\|.*\|(.*)$/m) && $chain =~ $pattern });
 	return like($chain, $pattern, $label);
 }
 
