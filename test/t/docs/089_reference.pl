@@ -174,7 +174,13 @@ $known{$_} = 1 foreach slurp_file("$root/sql/zklock-target.sql") =~ /CREATE (?:T
 my %column = map { /^(\w+): \| `(\w+)`/ ? ("$1.$2" => 1) : () } @columns;
 my %own_code = map { /^(\w+)/ ? ($1 => 1) : () } values %own;
 my %views = map { /^(\w+)/ ? ($1 => 1) : () } @columns;
-my %argument = map { my ($name, $arguments) = /^(\w+)\((.*)\)/; ($name => { map { $_ => 1 } $arguments =~ /(?:^|, )(?:IN |INOUT )?(\w+) /g }) } @functions;
+my %argument;
+foreach my $function (@functions)
+{
+	my ($name, $arguments) = $function =~ /^(\w+)\((.*)\)/;
+	$argument{$name} //= {};
+	$argument{$name}{$_} = 1 foreach $arguments =~ /(?:^|, )(?:IN |INOUT )?(\w+) /g;
+}
 foreach my $page (@pages)
 {
 	my $text = $page{$page};

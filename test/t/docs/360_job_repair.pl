@@ -65,14 +65,14 @@ ALTER PROCEDURE bill SET search_path = books;
 END
 sql($node, 'GRANT USAGE ON SCHEMA cron TO runner');
 
-sub session_of
+sub connect_as
 {
 	my ($role, $database) = @_;
 	my $session = ZkTest::Session->new($node, database => $database);
 	$session->query("SET ROLE $role");
 	return $session;
 }
-my ($operator, $runner, $teller, $scheduler) = map { session_of(@$_) }
+my ($operator, $runner, $teller, $scheduler) = map { connect_as(@$_) }
   [qw(operator jobs)], [qw(runner jobs)], [qw(teller bank)], [qw(runner postgres)];
 my $reader = reader_session($node, 'jobs');
 $reader->query('SET ROLE operator');
