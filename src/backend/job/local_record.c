@@ -30,7 +30,7 @@
 #include "utils/guc.h"
 #include "utils/rel.h"
 
-#include "backend/fence/remote_job.h"
+#include "backend/fence/job_rows.h"
 #include "backend/job/local_record.h"
 
 /* Returns the version of zklock's SQL objects in this database, or "". */

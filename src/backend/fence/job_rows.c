@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
- * remote_job.c
- *	  What a target knows of the jobs that run their commands in it.
+ * job_rows.c
+ *	  What a database knows of the jobs that run their commands in it.
  *
  * Three rows of zk_fence describe a job's attempts; doc/internals/formats.md has their format. Their values are set,
  * and not compared. The job's own token protects them, so they need no reset when its mark has one.
@@ -12,54 +12,22 @@
  */
 #include "postgres.h"
 
-#include "catalog/pg_proc.h"
-#include "catalog/pg_type.h"
 #include "miscadmin.h"
-#include "tcop/tcopprot.h"
 #include "utils/backend_status.h"
 #include "utils/builtins.h"
 #include "utils/guc_tables.h"
-#include "utils/lsyscache.h"
-#include "utils/syscache.h"
 
 #include "backend/args.h"
 #include "backend/badge.h"
 #include "backend/fence/fence.h"
 #include "backend/fence/mark.h"
-#include "backend/fence/remote_job.h"
+#include "backend/fence/job_rows.h"
 #include "backend/functions.h"
 #include "backend/row.h"
 #include "common/compat.h"
 #include "shared/shmem.h"
 
 ZKL_SQL_FUNCTION(zkl_fence_job);
-
-static bool
-may_present(Oid role, Oid sibling)
-{
-	Oid			types[] = {TEXTOID, INT8OID};
-	Oid			check = GetSysCacheOid3(PROCNAMEARGSNSP, Anum_pg_proc_oid, CStringGetDatum("zk_fence_check"),
-										PointerGetDatum(buildoidvector(types, lengthof(types))),
-										ObjectIdGetDatum(get_func_namespace(sibling)));
-
-	return OidIsValid(check) &&
-		DatumGetBool(DirectFunctionCall3(has_function_privilege_id_id, ObjectIdGetDatum(role), ObjectIdGetDatum(check),
-										 CStringGetTextDatum("EXECUTE")));
-}
-
-/* The current user can be the owner of a SECURITY DEFINER function, who has not chosen the client's text. */
-int64
-zkl_token_of_badge(Oid function, const char *resource)
-{
-	int64		token;
-
-	if (!zkl_badge_may_be_in(debug_query_string))
-		return 0;
-	token = zkl_badge_read(debug_query_string, zkl_name_as_utf8(resource));
-	if (token == 0 || may_present(GetSessionUserId(), function) || may_present(GetOuterUserId(), function))
-		return token;
-	return 0;
-}
 
 static char *
 row_name(const char *resource, const char *part)

@@ -1,14 +1,14 @@
 /*-------------------------------------------------------------------------
  *
- * remote_job.h
- *	  What a target knows of the jobs that run their commands in it.
+ * job_rows.h
+ *	  What a database knows of the jobs that run their commands in it.
  *
  * Copyright (c) 2026, zklock developers
  *
  *-------------------------------------------------------------------------
  */
-#ifndef ZKL_FENCE_REMOTE_JOB_H
-#define ZKL_FENCE_REMOTE_JOB_H
+#ifndef ZKL_FENCE_JOB_ROWS_H
+#define ZKL_FENCE_JOB_ROWS_H
 
 /*
  * zk_fence_job tells a remote job what SQL alone cannot find out. Each of these settings has the text of an array until
@@ -22,12 +22,6 @@
 #define ZKL_CUSTOM_SETTING		"zklock_job.custom"
 
 /*
- * Returns the token that the badge of the client's statement has for this resource, or 0. A badge counts only if the
- * client could present that token itself. "function" is one of the extension.
- */
-extern int64 zkl_token_of_badge(Oid function, const char *resource);
-
-/*
  * Returns the token of the job's latest attempt whose command has reached its end in this database, or 0. It waits for
  * a commit of that record, and creates a missing row. The caller must hold the job's lock, but needs no privilege.
  */
@@ -36,4 +30,4 @@ extern int64 zkl_finished_read(Oid function, const char *resource);
 /* Makes this token that of the record. */
 extern void zkl_finished_write(Oid function, const char *resource, int64 token);
 
-#endif							/* ZKL_FENCE_REMOTE_JOB_H */
+#endif							/* ZKL_FENCE_JOB_ROWS_H */
