@@ -19,11 +19,6 @@
 /* This bounds the memory and the searches of a loop whose target is down. */
 #define MAX_NOTES 1000
 
-/* A refused relation does not count, because a job may visit all relations without any fencing. */
-static const char *const fencing_functions[] = {
-	"zk_fence_present", "zk_fence_check", "zk_fence_once", "zk_fence_require"
-};
-
 /* An element of ZklStarted.caught. Its key is InvalidOid and "" if no presentation has failed. */
 typedef struct Note
 {
@@ -74,14 +69,13 @@ attempt_with_room(void)
 	return attempt != NULL && list_length(attempt->caught) < MAX_NOTES ? attempt : NULL;
 }
 
-/* Notes the current error, if its message contains "word" and the key has no note yet. */
-static void
-note_error(Oid target, const char *resource, const char *word)
+/* An error is noted only if its key has no note yet. */
+void
+zkl_caught_note_presentation(Oid target, const char *resource)
 {
 	ZklStarted *attempt = attempt_with_room();
 	MemoryContext scratch;
 	MemoryContext caller;
-	ErrorData  *error;
 
 	if (attempt == NULL || find_note(attempt, target, resource) != NULL)
 		return;
@@ -89,41 +83,16 @@ note_error(Oid target, const char *resource, const char *word)
 	/* FreeErrorData() would not free the whole copy. */
 	scratch = AllocSetContextCreate(CurrentMemoryContext, "zklock caught error", ALLOCSET_SMALL_SIZES);
 	caller = MemoryContextSwitchTo(scratch);
-	error = CopyErrorData();
-	if (error->message != NULL && strstr(error->message, word) != NULL)
-		add_note(attempt, target, resource, error);
+	add_note(attempt, target, resource, CopyErrorData());
 	MemoryContextSwitchTo(caller);
 	MemoryContextDelete(scratch);
 }
 
 void
-zkl_caught_note_presentation(Oid target, const char *resource)
-{
-	note_error(target, resource, "");
-}
-
-void
 zkl_caught_note_if_fencing(void)
 {
-	switch (geterrcode())
-	{
-		case ZKL_ERRCODE_STALE_FENCING_TOKEN:
-		case ZKL_ERRCODE_FENCING_TOKEN_MISSING:
-			note_error(InvalidOid, "", "");
-			break;
-
-			/* These errors can keep a token from being presented. */
-		case ERRCODE_UNDEFINED_FUNCTION:
-		case ERRCODE_UNDEFINED_TABLE:
-			note_error(InvalidOid, "", "zk_fence_");
-			break;
-		case ERRCODE_INSUFFICIENT_PRIVILEGE:
-			for (int i = 0; i < lengthof(fencing_functions); i++)
-				note_error(InvalidOid, "", fencing_functions[i]);
-			break;
-		default:
-			break;
-	}
+	if (geterrcode() == ZKL_ERRCODE_STALE_FENCING_TOKEN || geterrcode() == ZKL_ERRCODE_FENCING_TOKEN_MISSING)
+		zkl_caught_note_presentation(InvalidOid, "");
 }
 
 static void

@@ -22,7 +22,6 @@ link_ledger($node, $ledger, $_) foreach qw(ledger second down);
 sql($node, <<'END');
 ALTER SERVER down OPTIONS (SET port '1');
 CREATE TABLE log (code text);
-CREATE ROLE stranger;
 CREATE ROLE outsider;
 SELECT zk_grant('outsider', 'job');
 GRANT USAGE ON SCHEMA ledger TO outsider;
@@ -59,11 +58,6 @@ foreach my $case (
 	[ stale => caught(holding('stale', 'ledger')), 'ZK002' ],
 	[ refused => $refused, 'ZK004' ],
 	[ refused_last => holding('x', 'ledger') . $refused, 'ZK004' ],
-	[ no_function => caught(q{SET LOCAL search_path = '';} . present('x', 'ledger')), '42883' ],
-	[ no_table => caught(present('x', 'pg_catalog')), '42P01' ],
-	[ misspelled => caught(present('x', 'ledger') =~ s/remote/remot/r), '42P01' ],
-	[ no_privilege => caught('SET LOCAL ROLE stranger;' . present('x', 'public')), '42501' ],
-	[ no_check => caught(q{SET LOCAL ROLE stranger; PERFORM zk_fence_check('x', 1);}), '42501' ],
 	[ closed_target => caught('SET LOCAL ROLE outsider;' . holding('x', 'ledger')), '42501' ],
 	[ null_target => caught(q{PERFORM zk_fence_present(NULL, 'x');}), '22004' ],
 	[ long_message => caught(q{RAISE SQLSTATE 'ZK004' USING MESSAGE = repeat(chr(8364), 999);}), 'ZK004' ],
@@ -73,9 +67,7 @@ foreach my $case (
 	[ too_many => "$many END LOOP;" . holding('n/1', 'ledger'), '55000(?=: lock "n/1")' ],
 	[ recovered => $unheld . $unheld . holding('x', 'ledger'), '' ],
 	[ self_test => $refused . holding('x', 'ledger'), '' ],
-	[ closed_view => caught('SET LOCAL ROLE stranger; PERFORM FROM zk_fence_remote;'), '' ],
-	[ closed_foreign_table => caught('SET LOCAL ROLE outsider; PERFORM FROM ledger.zk_fence_remote;'), '' ],
-	[ closed_index => caught('SET LOCAL ROLE stranger; REINDEX INDEX zk_fence_pkey;'), '' ],
+	[ no_function => caught(q{SET LOCAL search_path = '';} . present('x', 'ledger')), '' ],
 	[ own_errors => caught('PERFORM 1/0;') . caught('PERFORM FROM missing;'), '' ])
 {
 	my ($name, $code, $state) = @$case;
