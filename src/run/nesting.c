@@ -4,8 +4,8 @@
  *	  Recognize a run inside the command of another run with the same name.
  *
  * The variable ZKLOCK_RUNS has an entry GROUP.NAME.HOLDER for each enclosing run, and "_" after each.
- * NAME and HOLDER are hexadecimal, so that the value is one plain word for a shell. HOLDER is the server
- * and process that have the lock, as the detail of a lock timeout names them. It tells the lock from
+ * NAME and HOLDER are hexadecimal, so that the value is one plain word for a shell. HOLDER is the process
+ * and server that have the lock, as the error of a lock timeout names them. It tells the lock from
  * one on another coordinator.
  *
  * GROUP is a process group whose end the run awaits: that of its command, or of the command of a run in
@@ -85,7 +85,7 @@ nesting_export(const char *name, const char *holder, pid_t wrapper_group)
 }
 
 Nesting
-nesting_find(const char *name, bool is_job, const char *detail)
+nesting_find(const char *name, bool is_job, const char *holder)
 {
 	Nesting		nesting = NESTING_NONE;
 	char		hex[HEX_SIZE];
@@ -95,9 +95,9 @@ nesting_find(const char *name, bool is_job, const char *detail)
 	{
 		if (strcmp(entry.name, to_hex(name, hex)) != 0 || !descends_from_group(entry.group))
 			continue;
-		if (detail != NULL && strstr(to_hex(detail, hex), entry.holder) == NULL)
+		if (holder != NULL && strcmp(to_hex(holder, hex), entry.holder) != 0)
 			continue;
-		if (detail != NULL && (entry.group == getpgrp() || (is_job && getsid(entry.group) == getsid(0))))
+		if (holder != NULL && (entry.group == getpgrp() || (is_job && getsid(entry.group) == getsid(0))))
 			return NESTING_CERTAIN;
 		nesting = NESTING_POSSIBLE;
 	}

@@ -26,7 +26,7 @@ typedef enum Nesting
  */
 extern bool nesting_export(const char *name, const char *holder, pid_t wrapper_group);
 
-/* "detail" names the lock's holder. If it is NULL, the result is never certain. */
-extern Nesting nesting_find(const char *name, bool is_job, const char *detail);
+/* "holder" is that of the lock. If it is NULL, the result is never certain. */
+extern Nesting nesting_find(const char *name, bool is_job, const char *holder);
 
 #endif							/* ZKL_NESTING_H */
