@@ -10,7 +10,7 @@ use warnings;
 use Exporter 'import';
 use ZkProcess qw(read_file);
 
-our @EXPORT_OK = qw(read_mutants patch_command);
+our @EXPORT_OK = qw(read_mutant read_mutants patch_command);
 
 # Return the head of a patch as a hash, with its "file" and "name". The keys of the head are in lower case.
 sub read_mutant
