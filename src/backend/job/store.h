@@ -3,13 +3,7 @@
  * store.h
  *	  Read and write job records at the coordinator.
  *
- * Every change is a conditional write, in this loop:
- *
- *	do
- *	{
- *		zkl_store_read(store);
- *		... change store->record ...
- *	} while (!zkl_store_write(store));
+ * Every change is a conditional write, in the loop of zkl_store_change.
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -82,6 +76,19 @@ extern bool zkl_store_is_changed(const ZklStore *store);
 /* Writes the record if the caller has changed it. Returns false if the stored one has changed meanwhile. */
 [[nodiscard]]
 extern bool zkl_store_write(ZklStore *store);
+
+/*
+ * Reads the record, runs the statement that follows, and writes what that has changed. If the stored record has changed
+ * meanwhile, it begins again. "break" ends it without a write.
+ *
+ *	zkl_store_change(store)
+ *		store->record.paused = true;
+ *
+ * The second form evaluates "write" in place of zkl_store_write().
+ */
+#define zkl_store_change(store)		zkl_store_change_by(store, zkl_store_write(store))
+#define zkl_store_change_by(store, write) \
+	for (bool is_stored = false; !is_stored && (zkl_store_read(store), true); is_stored = (write))
 
 /* Removes the record, with the same result. */
 [[nodiscard]]
