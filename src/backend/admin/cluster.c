@@ -87,13 +87,7 @@ warn_of_denied(const char *name)
 static void
 raise_refused(const ZklQuestion *question, const ZklDesk *answer)
 {
-	ereport(ERROR,
-			(errcode(answer->result == ZKL_ANSWER_DENIED ? ERRCODE_INSUFFICIENT_PRIVILEGE :
-					 ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
-			 errmsg("%s rejected a request to list \"%s\"", zkl_coordinator_name(),
-					zkl_text_for_message(question->name)),
-			 errdetail("%s", zkl_text_for_message(answer->text)),
-			 answer->result == ZKL_ANSWER_DENIED ? zkl_errhint_access() : 0));
+	zkl_raise_rejected(answer, psprintf("to list \"%s\"", zkl_text_for_message(question->name)));
 }
 
 /* Returns the queue, which is empty if it is gone or hidden. */

@@ -59,13 +59,7 @@ zkl_ask_for_queue(const char *name, bool looks)
 	if (answer->result == ZKL_ANSWER_NOTHING_THERE)
 		answer->nrows = 0;
 	else if (answer->result != ZKL_ANSWER_OK)
-		ereport(ERROR,
-				(errcode(answer->result == ZKL_ANSWER_DENIED ? ERRCODE_INSUFFICIENT_PRIVILEGE :
-						 ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
-				 errmsg("%s rejected a request to list the queue of %s", zkl_coordinator_name(),
-						zkl_lock_label(name)),
-				 errdetail("%s", zkl_text_for_message(answer->text)),
-				 answer->result == ZKL_ANSWER_DENIED ? zkl_errhint_access() : 0));
+		zkl_raise_rejected(answer, psprintf("to list the queue of %s", zkl_lock_label(name)));
 	return answer;
 }
 
