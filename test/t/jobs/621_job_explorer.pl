@@ -23,7 +23,7 @@ my %faults = (
 	'max_attempts prevents a takeover' => [ 4, 'call.c', ' || record->max_attempts > 0;', ';' ],
 	'a skip hides a lost tick' => [ 5, 'call.c', ' && record->last_tick <= call->claimed;', ';' ],
 	'zk_job_unschedule drops a tick in silence' => [ 2, 'change.c', 'due <= change->now ? due : NONE', 'NONE' ],
-	'a new timeout applies to the running attempt' => [ 6, 'status.c', 'record->attempt_timeout > 0 && now - record->started_at > record->attempt_timeout',
+	'a new timeout applies to the running attempt' => [ 6, 'state.c', 'record->attempt_timeout > 0 && now - record->started_at > record->attempt_timeout',
 		'record->timeout > 0 && now - record->started_at > record->timeout' ],
 	'a committed tick stays skipped' => [ 12, 'status.c', 'if (tick > before)', 'if (false)' ],
 	'a target without marks repeats ticks' => [ 1, 'call.c', 'if (runs && call->plan.tick <= record->last_tick)', 'if (false)' ],
