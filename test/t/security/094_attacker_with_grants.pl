@@ -64,10 +64,10 @@ my @spi = grep { /^SPI_/ } sort keys %calls;
 is(join(' ', grep { grep { !m{^backend/(?:job/|batch/|link/|check/check\.c|admin/grants\.c)} } keys %{ $calls{$_} } } @spi),
 	'SPI_commit SPI_commit_and_chain SPI_connect_ext SPI_finish', 'outside of jobs, batches, zk_check and zk_grant no statement is parsed: a procedure commits');
 is(join(' ', map { my $call = $_; map { "$_:$call" } sort keys %{ $calls{$call} } } grep { /execute|prepare|plan|cursor/ } @spi),
-	'backend/admin/grants.c:SPI_execute backend/check/check.c:SPI_execute backend/job/target.c:SPI_execute '
-	  . 'backend/link/link.c:SPI_execute backend/job/command.c:SPI_execute_extended backend/job/target.c:SPI_execute_with_args',
+	'backend/admin/grants.c:SPI_execute backend/check/check.c:SPI_execute backend/job/remote/target.c:SPI_execute '
+	  . 'backend/link/link.c:SPI_execute backend/job/command.c:SPI_execute_extended backend/job/remote/target.c:SPI_execute_with_args',
 	'only jobs, batches, zk_check and zk_grant execute statements, and none keeps a plan');
-is_deeply($calls{SetUserIdAndSecContext}, { 'backend/fence/mark.c' => 2, 'backend/job/present.c' => 2 },
+is_deeply($calls{SetUserIdAndSecContext}, { 'backend/fence/mark.c' => 2, 'backend/job/remote/present.c' => 2 },
 	'two places change the role, and restore it: the write of a mark, and the check of a presented token');
 unlike(slurp_file("$source/sql/zklock.sql"), qr/SECURITY\s+DEFINER/i, 'no function is SECURITY DEFINER');
 is($node->safe_psql('postgres', q{SELECT count(*) FROM pg_proc p JOIN pg_depend d ON d.objid = p.oid AND d.deptype = 'e' JOIN pg_extension e ON e.oid = d.refobjid AND extname = 'zklock' WHERE prosecdef OR prolang <> (SELECT oid FROM pg_language WHERE lanname = 'c')}), '0', 'in the catalog neither');

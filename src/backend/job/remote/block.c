@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * remote_block.c
+ * block.c
  *	  Run a job's command that can commit in its target.
  *
  * The command becomes the body of a DO statement, its block. The block checks the token before the work, and its
@@ -18,7 +18,7 @@
 #include "utils/memutils.h"
 
 #include "backend/fence/job_rows.h"
-#include "backend/job/remote.h"
+#include "backend/job/remote/remote.h"
 #include "backend/link/template.h"
 
 /* zklock's own transactions must not depend on the command's defaults. */

@@ -38,7 +38,7 @@
 #include "utils/timestamp.h"
 #include "utils/tuplestore.h"
 
-#include "backend/job/target.h"
+#include "backend/job/remote/target.h"
 #include "backend/messages.h"
 #include "backend/own_locks.h"
 #include "backend/written.h"

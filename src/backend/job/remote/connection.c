@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * remote_link.c
+ * connection.c
  *	  The connection of a remote job, and its round trips.
  *
  * Copyright (c) 2026, zklock developers
@@ -13,8 +13,8 @@
 #include "miscadmin.h"
 #include "tcop/pquery.h"
 
-#include "backend/job/remote.h"
-#include "backend/job/target.h"
+#include "backend/job/remote/remote.h"
+#include "backend/job/remote/target.h"
 #include "backend/link/failure.h"
 #include "backend/link/fence_schema.h"
 #include "backend/link/step_timer.h"

@@ -30,8 +30,8 @@
 #include "storage/lockdefs.h"
 #include "utils/memutils.h"
 
-#include "backend/job/first_use.h"
-#include "backend/job/target.h"
+#include "backend/job/remote/first_use.h"
+#include "backend/job/remote/target.h"
 #include "backend/written.h"
 
 /* The tick that this transaction must take. It is valid while zkl_before_foreign_use is set. */

@@ -10,7 +10,7 @@
 #ifndef ZKL_FIRST_USE_H
 #define ZKL_FIRST_USE_H
 
-#include "backend/job/target.h"
+#include "backend/job/remote/target.h"
 
 /*
  * Makes this transaction take the tick, before it first uses the target. The request's strings must last

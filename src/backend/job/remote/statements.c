@@ -14,7 +14,7 @@
 #include "parser/scanner.h"
 #include "tcop/utility.h"
 
-#include "backend/job/statements.h"
+#include "backend/job/remote/statements.h"
 #include "backend/link/grammar.h"
 #include "common/compat.h"
 

@@ -1,15 +1,15 @@
 /*-------------------------------------------------------------------------
  *
  * remote.h
- *	  What the files of zk_job_run_remote share. README.md has the protocol.
+ *	  What the files of zk_job_run_remote share. ../README.md has the protocol.
  *
- *	route_link.c			the steps of an attempt
- *	remote_link.c			the connection, and its round trips
- *	remote_formers.c		ends the statements of former attempts, and waits for that
- *	remote_sql.c			the SQL that both ways of running a command use
- *	remote_transaction.c	runs a command in one transaction
- *	remote_block.c			runs a command that can commit
- *	remote_outputs.c		lets such a command call a procedure that has output parameters
+ *	route_link.c	the steps of an attempt
+ *	connection.c	the connection, and its round trips
+ *	formers.c		ends the statements of former attempts, and waits for that
+ *	sql.c			the SQL that both ways of running a command use
+ *	transaction.c	runs a command in one transaction
+ *	block.c			runs a command that can commit
+ *	outputs.c		lets such a command call a procedure that has output parameters
  *
  * Copyright (c) 2026, zklock developers
  *
@@ -19,8 +19,8 @@
 #define ZKL_REMOTE_H
 
 #include "backend/badge.h"
+#include "backend/job/remote/statements.h"
 #include "backend/job/route.h"
-#include "backend/job/statements.h"
 #include "backend/link/link.h"
 
 /* What a round trip does. Only the first two have a time limit. */
@@ -78,7 +78,7 @@ typedef struct ZklRemote
 } ZklRemote;
 
 /*
- * remote_link.c
+ * connection.c
  */
 
 /* Connects unless the connection is open, checks that the target can take tokens, and sets remote->target. */
@@ -106,7 +106,7 @@ extern void zkl_remote_discard_session(ZklRemote *remote);
 extern void zkl_remote_close(ZklRemote *remote);
 
 /*
- * remote_formers.c
+ * formers.c
  */
 
 /* Ends the job's statements that have a lower token, as far as the role can, and waits a limited time for that. */
@@ -132,7 +132,7 @@ extern void zkl_remote_free_locks(ZklRemote *remote, const ZklRows *search);
 extern void zkl_remote_terminate_own(const ZklRemote *remote, ZklLink *link);
 
 /*
- * remote_sql.c. The command can change any setting of its session. So this SQL qualifies every name, unless it is for
+ * sql.c. The command can change any setting of its session. So this SQL qualifies every name, unless it is for
  * a transaction that has set search_path.
  */
 
@@ -187,13 +187,13 @@ extern void zkl_remote_add_idle_limit(ZklLink *link);
 extern void zkl_remote_begin(ZklLink *link);
 
 /*
- * remote_transaction.c. Runs the command, and commits it together with the tick in mode "target", or else with the
+ * transaction.c. Runs the command, and commits it together with the tick in mode "target", or else with the
  * record that it has finished.
  */
 extern void zkl_remote_run_transaction(ZklRemote *remote);
 
 /*
- * remote_block.c
+ * block.c
  */
 
 /* Sets attempt.messages if the command can commit. Raises an error if it cannot run in this target. */
@@ -203,7 +203,7 @@ extern void zkl_remote_plan_blocks(ZklRemote *remote);
 extern void zkl_remote_run_blocks(ZklRemote *remote);
 
 /*
- * remote_outputs.c. Returns PL/pgSQL for the CALL at this position of attempt.statements.
+ * outputs.c. Returns PL/pgSQL for the CALL at this position of attempt.statements.
  */
 extern char *zkl_remote_call(ZklRemote *remote, int position);
 

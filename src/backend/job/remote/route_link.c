@@ -16,7 +16,7 @@
 #include "utils/timestamp.h"
 
 #include "backend/args.h"
-#include "backend/job/remote.h"
+#include "backend/job/remote/remote.h"
 #include "backend/link/server.h"
 
 /* The result of zk_fence_job. */
@@ -206,6 +206,7 @@ zkl_route_through_link(const char *job, const char *server)
 	zkl_badge_key(zkl_name_as_utf8(job), remote->key);
 	remote->route.job = job;
 	remote->route.mode_hint = "The mode has changed during this call. Call the job again.";
+	remote->route.check_command = zkl_statements_refuse_hidden_commit;
 	remote->route.last_tick = last_tick;
 	remote->route.function_name = function_name;
 	remote->route.end_reading = end_reading;

@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * remote_outputs.c
+ * outputs.c
  *	  Call a procedure in a block, even if it has output parameters.
  *
  * Only a CALL in the block's own text can commit, and PL/pgSQL wants a variable there for each output parameter, even
@@ -18,7 +18,7 @@
 
 #include "catalog/namespace.h"
 
-#include "backend/job/remote.h"
+#include "backend/job/remote/remote.h"
 #include "backend/link/template.h"
 
 /* Equal for two procedures p if they have the same parameters and defaults, wherever those stood in a statement. */

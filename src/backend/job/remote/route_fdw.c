@@ -14,9 +14,9 @@
 #include "executor/spi.h"
 #include "miscadmin.h"
 
-#include "backend/job/first_use.h"
+#include "backend/job/remote/first_use.h"
+#include "backend/job/remote/target.h"
 #include "backend/job/route.h"
-#include "backend/job/target.h"
 
 typedef struct FdwRoute
 {

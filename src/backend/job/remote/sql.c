@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * remote_sql.c
+ * sql.c
  *	  The SQL with which a remote job surrounds its command.
  *
  * None of it uses set_config(), which a database can withhold.
@@ -15,8 +15,8 @@
 #include "utils/json.h"
 #include "utils/timestamp.h"
 
-#include "backend/job/remote.h"
-#include "backend/job/target.h"
+#include "backend/job/remote/remote.h"
+#include "backend/job/remote/target.h"
 #include "backend/link/template.h"
 #include "common/settings.h"
 #include "shared/shmem.h"

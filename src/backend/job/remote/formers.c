@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * remote_formers.c
+ * formers.c
  *	  End the statements of a job's former attempts in the target, free their locks, and wait for that.
  *
  * Safety rests on the waits. The signals only shorten them.
@@ -12,7 +12,7 @@
 #include "postgres.h"
 
 #include "backend/fence/job_rows.h"
-#include "backend/job/remote.h"
+#include "backend/job/remote/remote.h"
 #include "backend/latch.h"
 #include "backend/link/template.h"
 #include "common/clock.h"

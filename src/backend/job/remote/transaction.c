@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * remote_transaction.c
+ * transaction.c
  *	  Run a job's command in one transaction of its target.
  *
  * The transaction has the target's default isolation level. It holds the job's resource from before the work to its
@@ -16,8 +16,8 @@
 #include "postgres.h"
 
 #include "backend/guard/guard.h"
-#include "backend/job/remote.h"
-#include "backend/job/target.h"
+#include "backend/job/remote/remote.h"
+#include "backend/job/remote/target.h"
 #include "backend/link/template.h"
 #include "common/keepalives.h"
 

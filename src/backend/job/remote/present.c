@@ -37,7 +37,7 @@
 #include "backend/functions.h"
 #include "backend/guard/guard.h"
 #include "backend/job/caught.h"
-#include "backend/job/target.h"
+#include "backend/job/remote/target.h"
 #include "backend/messages.h"
 #include "backend/preconditions.h"
 #include "common/compat.h"
