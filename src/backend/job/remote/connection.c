@@ -80,6 +80,27 @@ skip_result(void *arg)
 	zkl_link_skip_result(&((ZklRemote *) arg)->link);
 }
 
+/*
+ * Terminates any other process whose latest statement has this attempt's badge. This is no step of its own, and it
+ * leaves a transaction open on the link.
+ */
+static void
+terminate_by_badge(const ZklRemote *remote, ZklLink *link)
+{
+	char	   *is_own = zkl_remote_fill_condition(remote, ZKL_BADGE_TOKEN " = {token} AND usename = session_user");
+	ZklRows    *own;
+
+	zkl_remote_begin_as_login(link);
+	own = zkl_link_add(link, 1, psprintf("SELECT pid FROM " ZKL_OTHER_CLIENTS " AND %s", is_own));
+	(void) zkl_link_add(link, 1, "SELECT pg_stat_clear_snapshot()");
+	zkl_link_run(link);
+	for (int i = 0; i < own->nrows; i++)
+	{
+		zkl_remote_add_signal(link, "pg_terminate_backend", own->values[i][0], is_own);
+		zkl_link_run(link);
+	}
+}
+
 static void
 terminate_own(void *arg)
 {
@@ -87,7 +108,7 @@ terminate_own(void *arg)
 
 	if (remote->link.busy)
 		open_second(remote);
-	zkl_remote_terminate_own(remote, remote->link.busy ? &remote->second : &remote->link);
+	terminate_by_badge(remote, remote->link.busy ? &remote->second : &remote->link);
 }
 
 /*
@@ -441,7 +462,7 @@ draw_used_session(void *arg)
 			return;
 		zkl_link_rollback(link);
 	}
-	zkl_remote_terminate_own(remote, link);
+	terminate_by_badge(remote, link);
 }
 
 void

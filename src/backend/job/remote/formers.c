@@ -28,13 +28,12 @@
 #define PATIENCE			ZKL_MS(10000)
 
 /* The conditions are on a row of pg_stat_activity. */
-#define BADGE_TOKEN		"substring(query COLLATE \"C\" FROM '{badge}')::numeric"
 #define IS_RUNNING		"(state = 'active' OR query COLLATE \"C\" ~ '{announcement}')"
-#define IS_FORMER		"(" BADGE_TOKEN " < {token} AND " IS_RUNNING ")"
+#define IS_FORMER		"(" ZKL_BADGE_TOKEN " < {token} AND " IS_RUNNING ")"
 
 /* The state is null if the role may not see it. */
 #define IS_HIDDEN		"coalesce(state, 'disabled') = 'disabled'"
-#define RUNS_JOB		"(" BADGE_TOKEN " IS NOT NULL AND " IS_RUNNING ")"
+#define RUNS_JOB		"(" ZKL_BADGE_TOKEN " IS NOT NULL AND " IS_RUNNING ")"
 
 #define IS_IDLE_FORMER \
 	"(state LIKE 'idle%' " \
@@ -46,10 +45,6 @@
 	"((pg_has_role(usesysid, 'USAGE') OR pg_has_role('pg_signal_backend', 'USAGE')) " \
 	"  AND (SELECT bool_or(rolsuper AND rolname = current_user) OR NOT bool_or(rolsuper AND oid = usesysid) " \
 	"    FROM pg_roles WHERE rolname = current_user OR oid = usesysid))"
-
-#define OTHER_CLIENTS \
-	"pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid() " \
-	"  AND coalesce(backend_type, 'client backend') = 'client backend'"
 
 enum
 {
@@ -74,50 +69,14 @@ typedef struct Wait
 	bool		are_idle;		/* so a cancel has no effect */
 } Wait;
 
-static char *
-fill_condition(const ZklRemote *remote, const char *condition)
-{
-	return zkl_fill(condition,
-					"badge", zkl_badge_pattern(remote->key, false),
-					"announcement", zkl_badge_pattern(remote->key, true),
-					"token", psprintf(INT64_FORMAT, remote->attempt.token),
-					NULL);
-}
-
-/* Only the role that has logged in can see and signal its own processes. */
-static void
-become_login(ZklLink *link)
-{
-	(void) zkl_link_add(link, 0, ZKL_BECOME_LOGIN);
-	(void) zkl_link_add(link, 0, "SET LOCAL ROLE NONE");
-}
-
-static void
-begin_as_login(ZklLink *link)
-{
-	zkl_remote_begin(link);
-	become_login(link);
-}
-
-/*
- * Pgpool-II takes a terminated process for a shutdown, unless it has seen a message of one statement with that number.
- * The condition is checked again, because a pooler can have given the process to another client.
- */
-static void
-add_signal(ZklLink *link, const char *function, const char *process, const char *condition)
-{
-	(void) zkl_link_add(link, 1, psprintf("SELECT %s(%s) FROM pg_stat_activity WHERE pid = %s AND %s",
-										  function, process, process, condition));
-}
-
 static void
 signal_former(ZklRemote *remote, const char *process, const char *condition, bool must_end)
 {
 	bool		terminates = remote->target.may_terminate && (must_end || !remote->target.may_cancel);
 
-	begin_as_login(&remote->link);
+	zkl_remote_begin_as_login(&remote->link);
 	zkl_remote_run(remote, ZKL_REMOTE_ACCESS);
-	add_signal(&remote->link, terminates ? "pg_terminate_backend" : "pg_cancel_backend", process, condition);
+	zkl_remote_add_signal(&remote->link, terminates ? "pg_terminate_backend" : "pg_cancel_backend", process, condition);
 	zkl_remote_run(remote, ZKL_REMOTE_ACCESS);
 	zkl_remote_run_and_end(remote, ZKL_REMOTE_ACCESS, "ROLLBACK");
 }
@@ -134,7 +93,7 @@ await_end(ZklRemote *remote, Wait wait)
 {
 	static uint32 wait_event = 0;
 	bool		has_signal = wait.are_idle ? remote->target.may_terminate : may_signal(remote);
-	char	   *query = psprintf("SELECT pid, concat(usename), %s FROM " OTHER_CLIENTS " AND %s",
+	char	   *query = psprintf("SELECT pid, concat(usename), %s FROM " ZKL_OTHER_CLIENTS " AND %s",
 								 has_signal ? psprintf("%s AND " MAY_SIGNAL, wait.may_end) : "false",
 								 wait.for_processes);
 	ZklTime		began = zkl_now();
@@ -148,7 +107,7 @@ await_end(ZklRemote *remote, Wait wait)
 		ZklTime		now = zkl_now();
 		ZklRows    *left;
 
-		begin_as_login(&remote->link);
+		zkl_remote_begin_as_login(&remote->link);
 		left = zkl_link_add(&remote->link, PROCESS_COLUMNS, query);
 		zkl_remote_run_and_end(remote, ZKL_REMOTE_ACCESS, "COMMIT");
 		if (left->nrows == 0 || now - began >= PATIENCE)
@@ -171,7 +130,7 @@ await_end(ZklRemote *remote, Wait wait)
 void
 zkl_remote_end_formers(ZklRemote *remote)
 {
-	Wait		wait = {.may_end = fill_condition(remote, IS_FORMER)};
+	Wait		wait = {.may_end = zkl_remote_fill_condition(remote, IS_FORMER)};
 
 	wait.for_processes = psprintf("%s AND " MAY_SIGNAL, wait.may_end);
 	if (remote->target.may_watch && may_signal(remote))
@@ -184,11 +143,11 @@ zkl_remote_await_process(ZklRemote *remote, int64 login)
 {
 	int64		process = remote->attempt.former_process;
 	char	   *hidden = psprintf("(" IS_HIDDEN " AND usesysid::int8 = " INT64_FORMAT ")", login);
-	Wait		wait = {.may_end = fill_condition(remote, IS_FORMER)};
+	Wait		wait = {.may_end = zkl_remote_fill_condition(remote, IS_FORMER)};
 	ZklRows    *left;
 
 	wait.for_processes = psprintf("pid = " INT64_FORMAT " AND (%s OR %s)", process, hidden,
-								  fill_condition(remote, RUNS_JOB));
+								  zkl_remote_fill_condition(remote, RUNS_JOB));
 	left = await_end(remote, wait);
 	if (left->nrows > 0)
 		ereport(ERROR,
@@ -211,7 +170,7 @@ static char *
 keeps_lock(const ZklRemote *remote, const char *holders)
 {
 	return psprintf("CASE WHEN %s AND (pid = " INT64_FORMAT " OR " MAY_SIGNAL ") THEN pid = ANY (%s::int[]) OR %s END",
-					fill_condition(remote, IS_IDLE_FORMER), remote->attempt.former_process, holders,
+					zkl_remote_fill_condition(remote, IS_IDLE_FORMER), remote->attempt.former_process, holders,
 					remote->target.may_see_locks ? HAS_ADVISORY_LOCK : "true");
 }
 
@@ -222,9 +181,9 @@ zkl_remote_add_lock_search(ZklRemote *remote)
 
 	if (!remote->target.may_watch)
 		return NULL;
-	become_login(&remote->link);
+	zkl_remote_become_login(&remote->link);
 	return zkl_link_add(&remote->link, SEARCH_COLUMNS,
-						psprintf("SELECT %s, EXISTS (SELECT FROM " OTHER_CLIENTS " AND %s)",
+						psprintf("SELECT %s, EXISTS (SELECT FROM " ZKL_OTHER_CLIENTS " AND %s)",
 								 holders, keeps_lock(remote, holders)));
 }
 
@@ -247,21 +206,4 @@ zkl_remote_free_locks(ZklRemote *remote, const ZklRows *search)
 						   left->values[0][PROCESS_ID], left->values[0][PROCESS_ROLE]),
 				 zkl_is_true(left->values[0][PROCESS_MAY_BE_ENDED]) ? 0 :
 				 errhint("End that process there. For an automatic takeover, let the role of the user mapping terminate it with pg_terminate_backend.")));
-}
-
-void
-zkl_remote_terminate_own(const ZklRemote *remote, ZklLink *link)
-{
-	char	   *is_own = fill_condition(remote, BADGE_TOKEN " = {token} AND usename = session_user");
-	ZklRows    *own;
-
-	begin_as_login(link);
-	own = zkl_link_add(link, 1, psprintf("SELECT pid FROM " OTHER_CLIENTS " AND %s", is_own));
-	(void) zkl_link_add(link, 1, "SELECT pg_stat_clear_snapshot()");
-	zkl_link_run(link);
-	for (int i = 0; i < own->nrows; i++)
-	{
-		add_signal(link, "pg_terminate_backend", own->values[i][0], is_own);
-		zkl_link_run(link);
-	}
 }

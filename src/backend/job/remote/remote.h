@@ -126,12 +126,6 @@ extern ZklRows *zkl_remote_add_lock_search(ZklRemote *remote);
 extern void zkl_remote_free_locks(ZklRemote *remote, const ZklRows *search);
 
 /*
- * Terminates any other process whose latest statement has this attempt's badge. This is no step of its own, and it
- * leaves a transaction open on the link.
- */
-extern void zkl_remote_terminate_own(const ZklRemote *remote, ZklLink *link);
-
-/*
  * sql.c. The command can change any setting of its session. So this SQL qualifies every name, unless it is for
  * a transaction that has set search_path.
  */
@@ -185,6 +179,20 @@ extern void zkl_remote_add_idle_limit(ZklLink *link);
 
 /* Begins a transaction for zklock's own statements, with that limit and a safe search_path. */
 extern void zkl_remote_begin(ZklLink *link);
+
+/* The first changes to the role that has logged in. The second also begins such a transaction. */
+extern void zkl_remote_become_login(ZklLink *link);
+extern void zkl_remote_begin_as_login(ZklLink *link);
+
+/* Parts of a query on pg_stat_activity. The function fills in {badge}, {announcement} and the attempt's {token}. */
+#define ZKL_BADGE_TOKEN		"substring(query COLLATE \"C\" FROM '{badge}')::numeric"
+#define ZKL_OTHER_CLIENTS \
+	"pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid() " \
+	"  AND coalesce(backend_type, 'client backend') = 'client backend'"
+extern char *zkl_remote_fill_condition(const ZklRemote *remote, const char *condition);
+
+/* Adds a statement that calls a signal function for the process, if that still meets the condition. */
+extern void zkl_remote_add_signal(ZklLink *link, const char *function, const char *process, const char *condition);
 
 /*
  * transaction.c. Runs the command, and commits it together with the tick in mode "target", or else with the

@@ -177,3 +177,39 @@ zkl_remote_begin(ZklLink *link)
 	zkl_remote_add_idle_limit(link);
 	(void) zkl_link_add(link, 0, "SET LOCAL search_path = pg_catalog, pg_temp");
 }
+
+char *
+zkl_remote_fill_condition(const ZklRemote *remote, const char *condition)
+{
+	return zkl_fill(condition,
+					"badge", zkl_badge_pattern(remote->key, false),
+					"announcement", zkl_badge_pattern(remote->key, true),
+					"token", psprintf(INT64_FORMAT, remote->attempt.token),
+					NULL);
+}
+
+/* Only the role that has logged in can see and signal its own processes. */
+void
+zkl_remote_become_login(ZklLink *link)
+{
+	(void) zkl_link_add(link, 0, ZKL_BECOME_LOGIN);
+	(void) zkl_link_add(link, 0, "SET LOCAL ROLE NONE");
+}
+
+void
+zkl_remote_begin_as_login(ZklLink *link)
+{
+	zkl_remote_begin(link);
+	zkl_remote_become_login(link);
+}
+
+/*
+ * Pgpool-II takes a terminated process for a shutdown, unless it has seen a message of one statement with that number.
+ * The condition is checked again, because a pooler can have given the process to another client.
+ */
+void
+zkl_remote_add_signal(ZklLink *link, const char *function, const char *process, const char *condition)
+{
+	(void) zkl_link_add(link, 1, psprintf("SELECT %s(%s) FROM pg_stat_activity WHERE pid = %s AND %s",
+										  function, process, process, condition));
+}
