@@ -87,7 +87,7 @@ zkl_attempt_raise_verdict(ZklAttempt *attempt)
 void
 zkl_attempt_log_outcome(const ZklAttempt *attempt)
 {
-	if (attempt->call.outcome == ZKL_OUTCOME_TOO_LATE)
+	if (attempt->call.outcome == ZKL_CALL_TOO_LATE)
 		ereport(LOG,
 				(errmsg("zklock: job \"%s\": too late for tick %s", attempt->name,
 						timestamptz_to_str(zkl_call_missed_tick(&attempt->call))),
