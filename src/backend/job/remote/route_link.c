@@ -18,6 +18,7 @@
 #include "backend/args.h"
 #include "backend/job/remote/remote.h"
 #include "backend/link/server.h"
+#include "backend/link/template.h"
 
 /* The result of zk_fence_job. */
 enum
@@ -149,6 +150,28 @@ require_attempts(const ZklRemote *remote)
 				 errhint("Grant the level \"fence\" there again, with %s.zk_grant.", remote->target.schema)));
 }
 
+/* In an older target, zk_fence_once would take a repeated tick for done, and the command would skip its work. */
+static void
+require_repetitions(ZklRemote *remote)
+{
+	static const char *const is_current =
+		"SELECT string_to_array(coalesce("
+		"    (SELECT extversion FROM pg_extension WHERE extname = 'zklock' AND extnamespace = {schema}::regnamespace), "
+		"    substring(obj_description(to_regclass({schema} || '.zk_fence'), 'pg_class') "
+		"      FROM '^zklock-target ([0-9]+[.][0-9]+)')), '.')::int[] >= '{1,17}'";
+	ZklRows    *answer;
+
+	zkl_remote_begin(&remote->link);
+	answer = zkl_link_add(&remote->link, 1,
+						  zkl_fill(is_current, "schema", quote_literal_cstr(remote->target.schema), NULL));
+	zkl_remote_run_and_end(remote, ZKL_REMOTE_ACCESS, "COMMIT");
+	if (!zkl_is_true(zkl_only_value(answer)))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("%s has a version of zklock that cannot repeat a tick", remote->label),
+				 errhint("Install version 1.17 or later there, and run ALTER EXTENSION zklock UPDATE, or the file zklock-target.sql.")));
+}
+
 /*
  * The token's commit waits for a synchronous standby. A former attempt that has finished is then as durable as this one
  * would be. Unlike an INSERT, the plain call cannot fail because it has waited for a former holder.
@@ -162,6 +185,8 @@ enter(ZklRoute *route, const ZklCommand *command, int64 token, TimestampTz tick)
 
 	begin_attempt(remote, command, token, tick);
 	require_attempts(remote);
+	if (route->is_repeated)
+		require_repetitions(remote);
 	zkl_remote_end_formers(remote);
 	zkl_remote_begin(link);
 	(void) zkl_link_add(link, 0, "SET LOCAL lock_timeout = '10s'");
