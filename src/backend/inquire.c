@@ -380,14 +380,3 @@ zkl_inquiry_look(ZklDesk *answer)
 	my_desk = NULL;
 	return ZKL_INQUIRY_NONE;
 }
-
-void
-zkl_raise_rejected(const ZklDesk *answer, const char *request)
-{
-	ereport(ERROR,
-			(errcode(answer->result == ZKL_ANSWER_DENIED ? ERRCODE_INSUFFICIENT_PRIVILEGE :
-					 ZKL_ERRCODE_COORDINATOR_UNAVAILABLE),
-			 errmsg("%s rejected a request %s", zkl_coordinator_name(), request),
-			 errdetail("%s", zkl_text_for_message(answer->text)),
-			 answer->result == ZKL_ANSWER_DENIED ? zkl_errhint_access() : 0));
-}

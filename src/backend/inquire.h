@@ -33,11 +33,8 @@ extern ZklDesk *zkl_inquire_quietly(const ZklQuestion *question, int timeout);
  */
 extern ZklDesk *zkl_inquire_briefly(const ZklQuestion *question, ZklTime until, ZklTime interruptible_at);
 
-/* Raises the error for an answer that is not OK. "request" completes the words "a request". */
-extern void zkl_raise_rejected(const ZklDesk *answer, const char *request);
-
 /*
- * An inquiry for those who look for deadlocks, and have something else to wait for. To begin
+ * The same for those who look for deadlocks, and have something else to wait for. To begin
  * fails while others ask and no desk is free. The latch is set when there is an answer, which
  * is taken once. One question at a time; it can be dropped at any moment.
  */

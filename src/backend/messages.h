@@ -10,6 +10,8 @@
 #ifndef ZKL_MESSAGES_H
 #define ZKL_MESSAGES_H
 
+#include "shared/desk.h"
+
 /* Text for a message, as zkl_show_text() returns it. Safe outside a transaction and at exit. */
 extern char *zkl_text_for_message(const char *utf8);
 
@@ -36,5 +38,8 @@ extern int	zkl_err_no_token(const char *resource);
 
 /* In an ereport(): what to do when the coordinator denies access. */
 extern int	zkl_errhint_access(void);
+
+/* Raises the error for an answer that is not OK. "request" completes the words "a request". */
+extern void zkl_raise_rejected(const ZklDesk *answer, const char *request);
 
 #endif							/* ZKL_MESSAGES_H */
