@@ -64,6 +64,7 @@ typedef struct Argument
 {
 	const char *name;			/* NULL for one by position */
 	const char *value;
+	bool		is_input;
 	bool		is_output;
 	bool		is_default;
 	const char *type;			/* of its parameter; NULL if not certain */
@@ -254,6 +255,7 @@ match(const Call *call, char ***parameters, int count, List **arguments)
 		}
 		if (argument != NULL)
 		{
+			argument->is_input = parameter[PARAMETER_MODE][0] != 'o';
 			argument->is_output = is_output(parameter);
 			argument->type = parameter[PARAMETER_MODE][0] != 'v' ? parameter[PARAMETER_TYPE] : NULL;
 		}
@@ -293,6 +295,7 @@ merge(const List *arguments, const List *others)
 		if (argument->is_output != other->is_output || !is_same_text(argument->name, other->name) ||
 			!is_same_text(argument->value, other->value))
 			return false;
+		argument->is_input |= other->is_input;
 		if (is_same_text(argument->type, other->type))
 			continue;
 		if (argument->is_default)
@@ -303,16 +306,29 @@ merge(const List *arguments, const List *others)
 }
 
 /*
- * The text of a default can lack its type. With further arguments, the call could also fit another procedure better. So
- * if it gets a default, all arguments get the types of their parameters.
+ * Returns PL/pgSQL that gives a variable the argument's value, as its field "value". It assigns that value, because an
+ * explicit cast would cut a string that is too long. The null that brings the type passes no constraint of a domain.
  */
 static char *
-with_variables(const Call *call, const List *arguments)
+fill_variable(const char *variable, const Argument *argument)
+{
+	if (argument->type == NULL)
+		return psprintf("SELECT (%s) AS value INTO %s; ", argument->value, variable);
+	return psprintf("SELECT (SELECT NULL::%s WHERE false) AS value INTO %s; %s", argument->type, variable,
+					argument->is_input ? psprintf("%s.value := (%s); ", variable, argument->value) : "");
+}
+
+/*
+ * A default gets a variable too, because its text can lack the type. With those further arguments, the call could fit
+ * another procedure better. So if the name "is_overloaded", all arguments get the types of their parameters.
+ */
+static char *
+with_variables(const Call *call, const List *arguments, bool is_overloaded)
 {
 	StringInfo	declarations = makeStringInfo();
 	StringInfo	assignments = makeStringInfo();
 	StringInfo	list = makeStringInfo();
-	bool		has_defaults = list_length(arguments) > list_length(call->node->args);
+	bool		needs_all_types = is_overloaded && list_length(arguments) > list_length(call->node->args);
 
 	for (int i = 0; i < list_length(arguments); i++)
 	{
@@ -320,13 +336,13 @@ with_variables(const Call *call, const List *arguments)
 		bool		is_array = call->node->func_variadic && i == list_length(call->node->args) - 1;
 		const char *value = argument->value;
 
-		if (argument->type != NULL && (argument->is_output || has_defaults))
-			value = psprintf("(%s)::%s", value, argument->type);
-		if (argument->is_output)
+		if (argument->is_output || (argument->type != NULL && (argument->is_default || needs_all_types)))
 		{
-			appendStringInfo(declarations, "zklock_%d record; ", i);
-			appendStringInfo(assignments, "SELECT (%s) AS value INTO zklock_%d; ", value, i);
-			value = psprintf("zklock_%d.value", i);
+			char	   *variable = psprintf("zklock_%d", i);
+
+			appendStringInfo(declarations, "%s record; ", variable);
+			appendStringInfoString(assignments, fill_variable(variable, argument));
+			value = psprintf("%s.value", variable);
 		}
 		if (argument->name != NULL)
 			value = psprintf("%s => %s", quote_identifier(argument->name), value);
@@ -410,5 +426,6 @@ zkl_remote_call(ZklRemote *remote, int position)
 				 errhint("Call it in a DO statement, with a variable for each output parameter.")));
 	for (int i = 0; i < list_length(seen); i++)
 		zkl_append_item(signatures, ",", strVal(list_nth(seen, i)));
-	return psprintf("%s%s", check_of_assumptions(&call, signatures->data), with_variables(&call, chosen));
+	return psprintf("%s%s", check_of_assumptions(&call, signatures->data),
+					with_variables(&call, chosen, list_length(seen) > 1));
 }
