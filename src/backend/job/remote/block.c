@@ -73,7 +73,7 @@ opening(const ZklRemote *remote, bool saves_settings)
 
 /*
  * The record that the command has finished commits with its last writes. It also fails a command that has caught
- * the refusal of its token.
+ * the refusal of its token. That commit has the command's role, because it runs the queries of holdable cursors.
  *
  * A further transaction restores the session, because a pooler can give it to another client at once. It also marks the
  * session for zkl_remote_discard_session(). It writes the record again, with the target's own synchronous_commit, which
@@ -83,17 +83,19 @@ opening(const ZklRemote *remote, bool saves_settings)
 static char *
 closing(const ZklRemote *remote)
 {
+	char	   *finish = psprintf("PERFORM %s;\n", zkl_remote_step_call(remote, "finish"));
+
 	return zkl_fill("SET CONSTRAINTS ALL IMMEDIATE; "
 					"IF " ZKL_IS("transaction_read_only", "on") " THEN " OWN_TRANSACTION "END IF; "
-					"{local_role} PERFORM {finish};\n"
+					"{first_finish}"
 					OWN_TRANSACTION
 					"{role} RESET ALL; {settings} {unlock} EXECUTE 'CLOSE ALL'; DISCARD TEMP; UNLISTEN *; "
-					"SET " ZKL_USED_SETTING " = '{mark}'; {durably} PERFORM {finish};\n",
+					"SET " ZKL_USED_SETTING " = '{mark}'; {durably} {finish}",
 					"mark", zkl_remote_badge(remote, false),
 					"durably", zkl_remote_commit_durably,
-					"local_role", zkl_remote_restore_role(remote, "LOCAL"),
+					"first_finish", zkl_remote_as_own_role(remote, finish),
 					"role", zkl_remote_restore_role(remote, "SESSION"),
-					"finish", zkl_remote_step_call(remote, "finish"),
+					"finish", finish,
 					"settings", remote->target.may_restore ? restore_settings : "",
 					"unlock", remote->target.may_unlock ? "PERFORM pg_catalog.pg_advisory_unlock_all();" : "",
 					NULL);

@@ -157,6 +157,9 @@ extern char *zkl_remote_dynamic(const ZklRemote *remote, const ZklStatement *sta
 extern char *zkl_remote_restore_role(const ZklRemote *remote, const char *scope);
 extern char *zkl_remote_prepare_session(const char *scope);
 
+/* Returns PL/pgSQL that runs "body" as the role from before the command, and then returns to the command's role. */
+extern char *zkl_remote_as_own_role(const ZklRemote *remote, const char *body);
+
 /* The message that commits a command in one transaction begins with this. The badge follows. */
 #define ZKL_LAST_COMMIT		"COMMIT AND CHAIN "
 

@@ -110,6 +110,20 @@ zkl_remote_restore_role(const ZklRemote *remote, const char *scope)
 					scope, remote->attempt.session_user, scope, remote->attempt.role);
 }
 
+char *
+zkl_remote_as_own_role(const ZklRemote *remote, const char *body)
+{
+	return zkl_fill("DECLARE zklock_user pg_catalog.text := session_user; "
+					"  zklock_role pg_catalog.text := " ZKL_SETTING("role") "; "
+					"BEGIN {restore} {body} "
+					"  EXECUTE pg_catalog.format('SET LOCAL session_authorization = %L; SET LOCAL role = %L', "
+					"    zklock_user, zklock_role); "
+					"END;\n",
+					"restore", zkl_remote_restore_role(remote, "LOCAL"),
+					"body", body,
+					NULL);
+}
+
 /* dblink writes each notice to the log of this server, which otherwise sees none of the target's data. */
 char *
 zkl_remote_prepare_session(const char *scope)

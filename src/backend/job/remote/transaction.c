@@ -31,15 +31,6 @@ static const char *const watch_caller =
 "  SET LOCAL tcp_user_timeout = " CppAsString2(ZKL_USER_TIMEOUT_MS) "; "
 "END IF;\n";
 
-/* The command's first statements can have changed the role. The token needs the first one. */
-static const char *const role_variables =
-"is_free pg_catalog.bool; "
-"own_user pg_catalog.text := session_user; "
-"own_role pg_catalog.text := " ZKL_SETTING("role") ";";
-
-static const char *const return_to_role =
-"EXECUTE pg_catalog.format('SET LOCAL session_authorization = %L; SET LOCAL role = %L', own_user, own_role);\n";
-
 /* The attempt has found the tick free, and has committed its token since. Only an operator can have recorded it. */
 static const char *const refuse_taken_tick =
 "IF NOT is_free THEN "
@@ -83,14 +74,13 @@ add_token(ZklRemote *remote)
 	const ZklTickPlace *place = &remote->route.place;
 	StringInfo	body = makeStringInfo();
 
-	appendStringInfoString(body, zkl_remote_restore_role(remote, "LOCAL"));
 	add_presentation(body, remote, remote->route.job, has_target && !place->is_behind);
 	if (has_target && place->reopened != NULL)
 		add_presentation(body, remote, place->reopened, true);
 	if (!has_target)
 		appendStringInfo(body, "PERFORM %s;\n", zkl_remote_step_call(remote, "finish"));
-	appendStringInfo(body, "%s%s%s", watch_caller, zkl_remote_prepare_session("LOCAL"), return_to_role);
-	(void) zkl_link_add(link, 0, zkl_remote_do(role_variables, body->data));
+	appendStringInfo(body, "%s%s", watch_caller, zkl_remote_prepare_session("LOCAL"));
+	(void) zkl_link_add(link, 0, zkl_remote_do("is_free pg_catalog.bool;", zkl_remote_as_own_role(remote, body->data)));
 }
 
 static void
