@@ -205,5 +205,5 @@ zkl_remote_free_locks(ZklRemote *remote, const ZklRows *search)
 				 errdetail("Process %s of role \"%s\" has run the command, and is still connected.",
 						   left->values[0][PROCESS_ID], left->values[0][PROCESS_ROLE]),
 				 zkl_is_true(left->values[0][PROCESS_MAY_BE_ENDED]) ? 0 :
-				 errhint("End that process there. For an automatic takeover, let the role of the user mapping terminate it with pg_terminate_backend.")));
+				 errhint("End that process there. For an automatic takeover, let the role of the user mapping read pg_locks, and terminate that process with pg_terminate_backend.")));
 }
