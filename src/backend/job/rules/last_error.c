@@ -45,7 +45,7 @@ zkl_status_shown_error(const ZklRecord *record, ZklShowInstant show, int64_t now
 {
 	const ZklGap *given_up = zkl_gaps_latest(&record->gaps, true);
 	const ZklGap *missed = zkl_gaps_latest(&record->gaps, false);
-	char		before[64] = "";
+	char		before[80] = "";
 	char		after[160] = "";
 
 	if (given_up != NULL && zkl_status_has_error_of(record, given_up))
