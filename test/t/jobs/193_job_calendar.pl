@@ -14,7 +14,8 @@ use ZkTest;
 
 plan skip_all => 'an instrumented server has its own preloaded library' unless ZkTest::Clock->possible;
 
-my $library = ZkTest::shared_library('calendar', qw(-D_GNU_SOURCE src/backend/job/rules/calendar.c src/backend/job/schedule.c));
+my $library = ZkTest::shared_library('calendar',
+	qw(-D_GNU_SOURCE src/backend/job/rules/calendar.c src/backend/job/schedule.c src/common/encoding.c));
 
 my $ledger = start_ledger('CREATE TABLE entry (job text, tick timestamptz)', "timezone = 'UTC'");
 sql($ledger, <<"END");
