@@ -330,6 +330,22 @@ sub die_at_gate
 }
 sub open_gate { return $gate->query('SELECT pg_advisory_unlock_all()'); }
 
+# A pooler can hide a failover from an attempt that has read the last tick. It waits at its token, or at its first statement.
+foreach my $table ('zk_fence IN SHARE MODE', 'broken')
+{
+	local $ways{'remote target'}[1] = $remote->("LOCK broken IN SHARE MODE; $insert");
+	new_job('remote target', "failover at \L$table", q{max_delay => '6 hours'});
+	run(1, 2);
+	at(3);
+	$gate->query("BEGIN; LOCK $table");
+	$session->send(sprintf $ways{$way}[1], $job);
+	wait_for_waiter($ledger) or die 'the attempt does not wait';
+	$gate->query("UPDATE zk_fence SET tick = '@{[ night(1) ]}' WHERE resource = '$job'; COMMIT");
+	$session->wait;
+	call();
+	catches_up('2', 'the new night does not cover the one that the target has lost');
+}
+
 new_job('target', 'late commit', q{max_delay => '6 hours'});
 run(1);
 at(6);

@@ -125,12 +125,11 @@ take_tick(ZklRoute *route, const ZklCommand *command, int64 token, TimestampTz t
 	if (last >= tick && !route->place.is_behind)
 		return false;
 
-	/* The plan has taken that tick for a lost one. */
-	if (last > route->planned_after)
+	/* The plan has taken a done tick for a lost one, or the reverse. */
+	if (last != route->planned_after)
 		ereport(ERROR,
 				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-				 errmsg("the target of job \"%s\" has recorded tick %s while the attempt began", route->job,
-						timestamptz_to_str(last))));
+				 errmsg("the last tick in the target of job \"%s\" has changed while the attempt began", route->job)));
 	return true;
 }
 

@@ -37,6 +37,12 @@ static const char *const refuse_taken_tick =
 "  RAISE serialization_failure USING MESSAGE = 'the tick was recorded while the attempt began'; "
 "END IF;\n";
 
+/* A pooler can hide a failover since the token's commit. The new tick would cover those that the target has lost. */
+static const char *const refuse_lost_tick =
+"IF ({schema}.zk_fence_once_last({job}::pg_catalog.text) OPERATOR(pg_catalog.>=) {last}) IS NOT TRUE THEN "
+"  RAISE serialization_failure USING MESSAGE = 'the target has lost a tick while the attempt began'; "
+"END IF;\n";
+
 /*
  * The token takes the transaction's snapshot. Returns how many of the command's statements must precede that: those
  * up to the last LOCK or choice of an isolation level, as long as none takes a snapshot itself.
@@ -74,6 +80,10 @@ add_token(ZklRemote *remote)
 	const ZklTickPlace *place = &remote->route.place;
 	StringInfo	body = makeStringInfo();
 
+	if (has_target && remote->route.planned_after != DT_NOBEGIN)
+		appendStringInfoString(body, zkl_fill(refuse_lost_tick, "schema", remote->target.schema,
+											  "job", quote_literal_cstr(remote->route.job),
+											  "last", zkl_remote_tick_literal(remote->route.planned_after), NULL));
 	add_presentation(body, remote, remote->route.job, has_target && !place->is_behind);
 	if (has_target && place->reopened != NULL)
 		add_presentation(body, remote, place->reopened, true);
