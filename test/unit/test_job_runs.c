@@ -389,6 +389,9 @@ test_deadline(void)
 	deadline.in_backlog = true;
 	CHECK(zkl_deadline_judge_stop(&deadline, true) == ZKL_STOP_CLEAN &&
 		  zkl_deadline_judge_stop(&deadline, false) == ZKL_STOP_CLEAN, "every stop of a missed tick is clean");
+	deadline.is_reopened = true;
+	CHECK_INT(zkl_deadline_judge_stop(&deadline, true), ZKL_STOP_NOTHING_DELETED, "a reopened tick must do some work");
+	CHECK_INT(zkl_deadline_judge_stop(&deadline, false), ZKL_STOP_COPY, "and must finish its copy");
 }
 
 int

@@ -22,12 +22,13 @@ zkl_deadline_time_left(const ZklDeadline *deadline, int64_t now)
 
 /*
  * The deadline of a missed tick has passed for good. If its stop failed, that tick would block the later
- * ones until max_delay closes it.
+ * ones until max_delay closes it. A reopened tick does not block the open ones, and must stay lost if it
+ * has done nothing.
  */
 ZklStop
 zkl_deadline_judge_stop(const ZklDeadline *deadline, bool deletes)
 {
-	if (deadline->in_backlog)
+	if (deadline->in_backlog && !deadline->is_reopened)
 		return ZKL_STOP_CLEAN;
 	if (!deletes)
 		return ZKL_STOP_COPY;

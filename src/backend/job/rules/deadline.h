@@ -23,6 +23,7 @@ typedef struct ZklDeadline
 	bool		has_deleted;	/* a batch of the attempt has deleted a row */
 	bool		in_backlog;		/* the next tick was already due when the
 								 * attempt began */
+	bool		is_reopened;	/* an operator has asked for the tick */
 } ZklDeadline;
 
 typedef enum ZklStop
