@@ -64,14 +64,17 @@ open_second(ZklRemote *remote)
 	zkl_link_open(&remote->second, "zk_job_second");
 }
 
-/* Returns false if the action has failed. That error would hide the one that the caller has. */
-static bool
-try_quietly(void (*action) (void *), ZklRemote *remote)
+/* Tries an action for a short time, without interrupts. Its error would hide the one that the caller has. */
+static void
+try_quietly(void (*action) (void *), ZklRemote *remote, int seconds)
 {
-	if (zkl_try(action, remote))
-		return true;
-	FlushErrorState();
-	return false;
+	HOLD_INTERRUPTS();
+	zkl_step_timer_start();
+	zkl_step_begin_optional(seconds);
+	if (!zkl_try(action, remote))
+		FlushErrorState();
+	(void) zkl_step_timer_stop();
+	RESUME_INTERRUPTS();
 }
 
 static void
@@ -119,18 +122,12 @@ terminate_own(void *arg)
 static void
 remove_process(ZklRemote *remote)
 {
-	HOLD_INTERRUPTS();
 	remote->link.has_failed = true;
-	zkl_step_timer_start();
-	zkl_step_begin_optional(GRACE_SECONDS);
 
 	/* The command's own result can precede the end of the results. */
-	(void) try_quietly(skip_result, remote);
-	(void) try_quietly(skip_result, remote);
-	zkl_step_begin_optional(REMOVAL_SECONDS);
-	(void) try_quietly(terminate_own, remote);
-	(void) zkl_step_timer_stop();
-	RESUME_INTERRUPTS();
+	for (int i = 0; i < 2; i++)
+		try_quietly(skip_result, remote, GRACE_SECONDS);
+	try_quietly(terminate_own, remote, REMOVAL_SECONDS);
 }
 
 /* For PG_CATCH. Closes the connection, and throws the completed error again. */
@@ -430,13 +427,8 @@ zkl_remote_seems_pooled(ZklRemote *remote)
 {
 	if (is_direct(remote))
 		return false;
-	HOLD_INTERRUPTS();
-	zkl_step_timer_start();
-	zkl_step_begin_optional(TRIAL_SECONDS);
-	(void) try_quietly(try_turns, remote);
-	(void) zkl_step_timer_stop();
+	try_quietly(try_turns, remote, TRIAL_SECONDS);
 	zkl_link_close(&remote->second);
-	RESUME_INTERRUPTS();
 	return remote->target.is_pooled;
 }
 
@@ -468,13 +460,8 @@ draw_used_session(void *arg)
 void
 zkl_remote_discard_session(ZklRemote *remote)
 {
-	HOLD_INTERRUPTS();
 	remote->link.has_failed = true;
-	zkl_step_timer_start();
-	zkl_step_begin_optional(REMOVAL_SECONDS);
-	(void) try_quietly(draw_used_session, remote);
-	(void) zkl_step_timer_stop();
-	RESUME_INTERRUPTS();
+	try_quietly(draw_used_session, remote, REMOVAL_SECONDS);
 }
 
 void
