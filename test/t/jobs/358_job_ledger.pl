@@ -194,6 +194,10 @@ fail_at(2 .. 13);
 run(14);
 catches_up("@{[ 2 .. 13 ]}", 'twelve failed nights are one gap');
 
+new_job('retry', 'two gaps');
+run(1, 3, 6);
+is(job($node, $job, 'last_error'), "2 ticks were missed, the first at @{[ night(4) ]}; 3 are lost in all", "$job: last_error counts both");
+
 new_job('retry', 'uncalled');
 run(1);
 at(4);

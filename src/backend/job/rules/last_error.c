@@ -47,6 +47,8 @@ zkl_status_shown_error(const ZklRecord *record, ZklShowInstant show, int64_t now
 	const ZklGap *missed = zkl_gaps_latest(&record->gaps, false);
 	char		before[80] = "";
 	char		after[160] = "";
+	char		total[48] = "";
+	int64_t		lost = zkl_gaps_count(&record->gaps);
 
 	if (given_up != NULL && zkl_status_has_error_of(record, given_up))
 		snprintf(before, sizeof(before), "the tick is given up after %" PRId64 " failed attempt%s; ",
@@ -56,7 +58,9 @@ zkl_status_shown_error(const ZklRecord *record, ZklShowInstant show, int64_t now
 	if (missed != NULL && missed->found_at > now - ZKL_GAP_PERIOD)
 		snprintf(after, sizeof(after), "%s%" PRId64 " %s missed, the first at %s", record->error[0] != '\0' ? "; " : "",
 				 missed->count, missed->count == 1 ? "tick was" : "ticks were", show(missed->first));
-	return zkl_status_format("%s%s%s", before, record->error, after);
+	if (after[0] != '\0' && lost > missed->count)
+		snprintf(total, sizeof(total), "; %" PRId64 " are lost in all", lost);
+	return zkl_status_format("%s%s%s%s", before, record->error, after, total);
 }
 
 void
