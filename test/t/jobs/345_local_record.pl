@@ -78,8 +78,11 @@ sub name_standby
 sub cancel_at_standby
 {
 	my ($job, $command) = @_;
+	my $since = sql($node, 'SELECT clock_timestamp()');
 	$app->send(run_due($job, $command));
-	await_wait($app, 'SyncRep');
+	$node->poll_query_until('postgres', <<"END") or die 'the call neither waits nor ends';
+SELECT wait_event = 'SyncRep' OR (state = 'idle' AND query_start > '$since') FROM pg_stat_activity WHERE pid = @{[ $app->backend ]}
+END
 	$admin->query('SELECT pg_cancel_backend(' . $app->backend . ')');
 	return outcome($app->wait);
 }
