@@ -53,7 +53,7 @@ warn_of_lack(const ZklAttempt *attempt, TimestampTz tick, const char *detail)
 			(errmsg("the target of job \"%s\" lacks the finished tick %s", attempt->name, timestamptz_to_str(tick)),
 			 errdetail("%s", detail),
 			 errhint("Unless the ticks were reset on purpose, check that all servers have the same target, and that it has not lost data. "
-					 "zk_job_reopen with again => true repeats the ticks whose work is missing.")));
+					 "If work is still missing after this call, see \"After a restore or a failover\" in doc/job-repair.md.")));
 }
 
 void
