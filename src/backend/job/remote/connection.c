@@ -83,6 +83,15 @@ skip_result(void *arg)
 	zkl_link_skip_result(&((ZklRemote *) arg)->link);
 }
 
+/* The command's own result can precede the end of the results. */
+static void
+skip_results(void *arg)
+{
+	if (!zkl_try(skip_result, arg))
+		FlushErrorState();
+	skip_result(arg);
+}
+
 /*
  * Terminates any other process whose latest statement has this attempt's badge. This is no step of its own, and it
  * leaves a transaction open on the link.
@@ -123,10 +132,7 @@ static void
 remove_process(ZklRemote *remote)
 {
 	remote->link.has_failed = true;
-
-	/* The command's own result can precede the end of the results. */
-	for (int i = 0; i < 2; i++)
-		try_quietly(skip_result, remote, GRACE_SECONDS);
+	try_quietly(skip_results, remote, GRACE_SECONDS);
 	try_quietly(terminate_own, remote, REMOVAL_SECONDS);
 }
 
