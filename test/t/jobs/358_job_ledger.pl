@@ -350,6 +350,32 @@ foreach my $table ('zk_fence IN SHARE MODE', 'broken')
 	catches_up('2', 'the new night does not cover the one that the target has lost');
 }
 
+{
+	local $ways{target}[1] = run_due('%1$s', "SELECT pg_advisory_xact_lock(1); $local", q{target => 'ledger.zk_fence_remote'});
+	my $blocker = ZkTest::Session->new($node);
+	new_job('target', 'failover before the first use', q{max_delay => '6 hours'});
+	run(1, 2);
+	at(3);
+	$blocker->query('SELECT pg_advisory_lock(1)');
+	$session->send(sprintf $ways{$way}[1], $job);
+	wait_for_waiter($node) or die 'the command does not wait';
+	sql($ledger, "UPDATE zk_fence SET tick = '@{[ night(1) ]}' WHERE resource = '$job'");
+	$blocker->quit;
+	like($session->wait, qr/40001: .* has lost tick \Q${\ night(2)}/, "$job: the attempt fails");
+	call();
+	catches_up('2', 'the new night does not cover the one that the target has lost');
+}
+
+new_job('target', 'moved repetition');
+run(1, 2);
+again(1, 1);
+call();
+again(1, 1);
+fail_at(2);
+schedule('0 1 * * *', q{mode => 'target'});
+call();
+is(lost(), 1, "$job: the row of an earlier repetition does not count for one that a change has dropped");
+
 new_job('target', 'late commit', q{max_delay => '6 hours'});
 run(1);
 at(6);

@@ -251,11 +251,28 @@ confirm_at_commit(Oid target, const char *resource, int64 token, TimestampTz tic
 	MemoryContextSwitchTo(caller);
 }
 
+/*
+ * postgres_fdw replaces a broken connection between two transactions, so a failover can precede the command's first use
+ * of the target. The new tick would cover those that the target has lost. Only such a target accepts its last tick
+ * again. Unlike a query, that test takes no predicate lock.
+ */
+static void
+refuse_lost_tick(const ZklTickRequest *request)
+{
+	if (request->planned_after != DT_NOBEGIN &&
+		zkl_target_present(request->target, request->job, request->token, &request->planned_after, true))
+		ereport(ERROR,
+				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+				 errmsg("the target of job \"%s\" has lost tick %s during the attempt", request->job,
+						timestamptz_to_str(request->planned_after))));
+}
+
 static void
 take_tick(const void *argument)
 {
 	const ZklTickRequest *request = argument;
 
+	refuse_lost_tick(request);
 	if (!zkl_target_take_tick(request))
 		ereport(ERROR,
 				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),

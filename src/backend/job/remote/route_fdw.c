@@ -61,7 +61,7 @@ static ZklTickRequest
 make_request(const ZklRoute *route, int64 token, TimestampTz tick)
 {
 	ZklTickRequest request = {.target = target_of(route), .user = GetUserId(), .job = route->job, .place = route->place,
-	.token = token, .tick = tick};
+	.token = token, .tick = tick, .planned_after = route->planned_after};
 
 	return request;
 }

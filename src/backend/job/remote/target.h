@@ -69,6 +69,7 @@ typedef struct ZklTickRequest
 	ZklTickPlace place;
 	int64		token;
 	TimestampTz tick;
+	TimestampTz planned_after;	/* see route.h */
 } ZklTickRequest;
 
 /* Presents the token as the current user, and takes the tick. Returns false if it is recorded already. */
