@@ -24,6 +24,7 @@
 #include "backend/functions.h"
 #include "backend/inquire.h"
 #include "backend/messages.h"
+#include "backend/notes.h"
 #include "backend/preconditions.h"
 #include "backend/row.h"
 #include "common/errors.h"
@@ -216,9 +217,7 @@ put_job(Listing *listing, const ZklListItem *item)
 
 	if (!begin_row(listing))
 		return;
-	if (!zkl_ticks_read(item->data, item->len, &ticks) ||
-		!IS_VALID_TIMESTAMP(ticks.over - ZKL_EPOCHS_APART) ||
-		!IS_VALID_TIMESTAMP(ticks.unfinished - ZKL_EPOCHS_APART))
+	if (!zkl_notes_read_ticks(item->data, item->len, &ticks))
 	{
 		ereport(WARNING,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),

@@ -111,11 +111,4 @@ extern bool zkl_store_queue_has(const ZklStore *store, int64 token);
 [[nodiscard]]
 extern bool zkl_store_read_progress(const ZklStore *store, ZklProgress *progress);
 
-/*
- * Calls "read" for each page of the notes of a kind, in a memory context that lasts for that page. "what" names them
- * in an error, such as "its jobs".
- */
-extern void zkl_store_list(ZklNoteKind kind, const char *what, void (*read) (const ZklDesk *page, void *arg),
-						   void *arg);
-
 #endif							/* ZKL_STORE_H */
