@@ -25,7 +25,7 @@ jobs:
       commit: ${{ steps.version.outputs.commit }}
       version: ${{ steps.version.outputs.version }}
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           ref: ${{ inputs.commit }}
           fetch-depth: 0
@@ -45,7 +45,7 @@ jobs:
           test "$(dpkg-parsechangelog -S Version)" = "$version"
           printf 'commit=%s\nversion=%s\n' "$commit" "$version" >>"$GITHUB_OUTPUT"
       - run: make dist && cp sql/zklock-target.sql .
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: archive
           path: |
@@ -63,12 +63,12 @@ jobs:
     strategy:
       matrix:
         debian: [bookworm, trixie]
-        postgres: [15, 16, 17, 18]
+        postgres: [15, 16, 17, 18, 19]
         architecture: [amd64, arm64]
     env:
       PG_SUPPORTED_VERSIONS: ${{ matrix.postgres }}
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           ref: ${{ needs.archive.outputs.commit }}
       - name: PostgreSQL's archive
@@ -83,7 +83,7 @@ jobs:
           for file in test/build/packages/*.deb; do
             mv "$file" "${file%.deb}_${{ matrix.debian }}.deb"
           done
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: packages-${{ matrix.debian }}-${{ matrix.postgres }}-${{ matrix.architecture }}
           path: test/build/packages/*.deb
@@ -96,7 +96,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           path: files
           merge-multiple: true

@@ -42,7 +42,7 @@ jobs:
           - { postgres: 18, archive: pgdg }
           - { postgres: 19, archive: pgdg }
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - name: PostgreSQL's archive
         if: matrix.archive == 'pgdg'
         run: |
@@ -60,7 +60,7 @@ jobs:
         run: .ci/run ${{ matrix.options || ((github.event_name == 'schedule' || inputs.full) && '--full') || '' }}
       - name: Logs of what failed
         if: failure()
-        uses: actions/upload-artifact@v6
+        uses: actions/upload-artifact@v7
         with:
           name: failed-${{ matrix.postgres }}-${{ strategy.job-index }}
           path: test/build/failed
