@@ -1,4 +1,4 @@
-# Members cannot be compared during the alarm NOSPACE, so its end requires a check. Before 3.6, a member that
+# Members cannot be compared during the alarm NOSPACE, so its end requires a check. Before 3.5.36, a member that
 # restarts during the alarm is the only one to refuse a deletion without a login, and diverges.
 
 use strict;
@@ -10,7 +10,8 @@ use ZkProcess qw(write_file);
 use ZkTest;
 
 etcd_only('only etcd has alarms');
-plan skip_all => 'from 3.6 on, a restart during an alarm is harmless' if EtcdCluster::version() !~ /^3\.[45]\./;
+my ($minor, $patch) = EtcdCluster::version() =~ /^3\.(\d+)\.(\d+)/;
+plan skip_all => 'from 3.5.36 on, a restart during an alarm is harmless' if $minor > 5 || ($minor == 5 && $patch >= 36);
 
 my $etcd = coordinator(nodes => 3, proxy => 1, etcd => { args => [ '--bcrypt-cost', 4, '--election-timeout', 3000 ] })->start;
 $etcd->move_leader(1);
