@@ -49,14 +49,14 @@ zkl_finished_read(Oid function, const char *resource)
 	int64		token = zkl_mark_await_token(function, row);
 
 	if (token == 0)
-		zkl_mark_reset(function, row, 0);
+		zkl_mark_store(function, row, 0);
 	return token;
 }
 
 void
 zkl_finished_write(Oid function, const char *resource, int64 token)
 {
-	zkl_mark_reset(function, row_name(resource, "finished"), token);
+	zkl_mark_store(function, row_name(resource, "finished"), token);
 }
 
 static void
@@ -141,14 +141,14 @@ zkl_fence_job(PG_FUNCTION_ARGS)
 	}
 	else if (strcmp(step, "begin") == 0)
 	{
-		zkl_mark_reset(function, process_row, MyProcPid);
-		zkl_mark_reset(function, login_row, MyBEEntry->st_userid);
+		zkl_mark_store(function, process_row, MyProcPid);
+		zkl_mark_store(function, login_row, MyBEEntry->st_userid);
 		list_custom_settings();
 	}
 	else if (strcmp(step, "finish") == 0)
 	{
 		if (zkl_mark_read_token(function, process_row) != 0)
-			zkl_mark_reset(function, process_row, 0);
+			zkl_mark_store(function, process_row, 0);
 		zkl_finished_write(function, resource, token);
 	}
 	else

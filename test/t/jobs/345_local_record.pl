@@ -125,6 +125,13 @@ subtest 'it does not change the command' => sub {
 	is(finish(new_job(), 'SET TRANSACTION READ ONLY, DEFERRABLE; TABLE entry'), 'done', 'it can be a deferrable report');
 
 	my $job = new_job();
+	$second_app->query('BEGIN ISOLATION LEVEL REPEATABLE READ');
+	my $snapshot = $second_app->query('SELECT pg_export_snapshot()');
+	is(finish($job, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SET TRANSACTION SNAPSHOT '$snapshot'; $fee") . ': ' . notes(),
+		'done: fee', 'it can import a snapshot that is older than the record');
+	$second_app->query('COMMIT');
+
+	$job = new_job();
 	$admin->query('SELECT pg_advisory_lock(1)');
 	$app->send(run_due($job, 'INSERT INTO entry SELECT count(*) FROM cache; CALL gate()'));
 	await_wait($app, 'advisory');
