@@ -40,7 +40,7 @@ END
 }
 
 # add_pooler($name, $database, $settings, $options): a foreign server that leads through a PgBouncer in transaction mode.
-# The options are those of its database.
+# The options are those of its database. Returns its port.
 sub add_pooler
 {
 	my ($name, $database, $settings, $options) = @_;
@@ -62,7 +62,7 @@ $settings
 END
 	start_pgbouncer($directory, $port);
 	add_server($name, $database, $port);
-	return;
+	return $port;
 }
 
 # start_remote_rig($conf, $target_conf): returns the target and the two servers.

@@ -19,14 +19,19 @@
 #include "backend/link/fence_schema.h"
 #include "backend/link/step_timer.h"
 #include "backend/reserve.h"
+#include "common/clock.h"
 #include "common/try.h"
 
 /* How long a canceled command may go on, and how long the removal of a command's process may take. */
 #define GRACE_SECONDS		1
 #define REMOVAL_SECONDS		2
 
-/* How often a pool is asked for the session of a command that has succeeded. */
+/*
+ * How often, and for how long, a pool is asked for the session of a command that has succeeded. The rest of
+ * REMOVAL_SECONDS is for terminating that session instead.
+ */
 #define MAX_DRAWS			100
+#define DRAWING_MS			1000
 
 /* A pool in session mode can make a second connection wait. */
 #define TRIAL_SECONDS		2
@@ -448,8 +453,9 @@ draw_used_session(void *arg)
 	ZklRemote  *remote = arg;
 	ZklLink    *link = &remote->link;
 	const char *own_mark = zkl_remote_badge(remote, false);
+	ZklTime		until = zkl_now() + ZKL_MS(DRAWING_MS);
 
-	for (int draw = 0; draw < MAX_DRAWS; draw++)
+	for (int draw = 0; draw < MAX_DRAWS && zkl_now() < until; draw++)
 	{
 		ZklRows    *mark;
 
