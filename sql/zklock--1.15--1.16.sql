@@ -4,10 +4,17 @@
 -- A superuser runs this script in a schema that can belong to another role.
 SET LOCAL search_path = pg_catalog, pg_temp;
 
-CREATE FUNCTION @extschema@.zk_fence_job(resource text, token bigint, step text, OUT process bigint, OUT login bigint, OUT finished bigint)
-RETURNS record
-AS 'MODULE_PATHNAME', 'zkl_fence_job'
-LANGUAGE C VOLATILE PARALLEL UNSAFE;
+-- A server that still runs an older library does not find this function, and the update fails.
+DO LANGUAGE plpgsql $$
+BEGIN
+	CREATE FUNCTION @extschema@.zk_fence_job(resource text, token bigint, step text, OUT process bigint, OUT login bigint, OUT finished bigint)
+	RETURNS record
+	AS 'MODULE_PATHNAME', 'zkl_fence_job'
+	LANGUAGE C VOLATILE PARALLEL UNSAFE;
+EXCEPTION WHEN undefined_function THEN
+	RAISE undefined_function USING MESSAGE = 'the loaded library of zklock is older than version 1.16',
+		HINT = 'Restart the server, and repeat the update. If the server does not preload zklock, a new connection is enough.';
+END $$;
 
 COMMENT ON FUNCTION @extschema@.zk_fence_job(text, bigint, text) IS
 'used by zk_job_run_remote in its target: present a fencing token, and record a step of that attempt';

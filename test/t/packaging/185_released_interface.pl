@@ -91,6 +91,17 @@ foreach my $version (map { /--([\d.]+)\.\w+$/ } glob 'test/released/zklock-targe
 	is(sha256_hex(released_target($version)), $checksum{"zklock-target--$version.sql"}, "the target file of $version is as it was released");
 }
 
+# An update before the restart fails at the first symbol that the loaded library lacks. From 1.4 on, that has a hint.
+my %is_known;
+foreach my $version (@versions)
+{
+	my ($script) = $version eq '1.0' ? 'sql/zklock--1.0.sql' : glob "sql/zklock--*--$version.sql";
+	my $text = slurp_file($script);
+	my ($first) = grep { !$is_known{$_}++ } $text =~ /'MODULE_PATHNAME', '(\w+)'/g;
+	next if !defined $first || $version =~ /^1\.[0-4]$/;
+	ok($text =~ /'\Q$first\E'[^;]*;\s*EXCEPTION WHEN undefined_function/, "$script says to restart if $first is missing");
+}
+
 # A patch release has no update script, so it must not change an SQL object.
 my $catalog = catalog_version();
 foreach my $name (grep({ $_ eq $catalog } @versions) ? qw(zklock zklock-target) : ())
