@@ -117,7 +117,8 @@ sub move_job
 {
 	my ($job, $operator, $caller, $call) = @_;
 	my $stored = $operator->query("SELECT zk_job_schedule('$job->{name}', $job->{new}, mode => '$job->{mode}') IS NOT NULL");
-	my $gap = $job->{mode} eq 'target' && $job->{gap} ? qr/.*WARNING: .* has missed $job->{gap} ticks .*\nHINT: .*\nLOCATION: .*\n/ : '';
+	my $verb = $job->{when} eq 'after' ? 'has missed' : 'skips';
+	my $gap = $job->{mode} eq 'target' && $job->{gap} ? qr/.*WARNING: .* $verb $job->{gap} ticks .*\nHINT: .*\nLOCATION: .*\n/ : '';
 	my $outcome = is_repeated($job) ? qr/${gap}done\|.+/ : qr/not due\|/;
 	like("$stored, " . $caller->query($call), qr/\At, $outcome\z/, "$job->{name}: the job moves without a warning of its own");
 	return;
