@@ -146,6 +146,23 @@ pg_snprintf(char *str, size_t count, const char *fmt, ...)
 	return n;
 }
 
+/* The headers of a server that was configured with assertions enable them here too. */
+#if defined(USE_ASSERT_CHECKING) && PG_VERSION_NUM >= 160000
+void
+ExceptionalCondition(const char *conditionName, const char *fileName, int lineNumber)
+{
+	fprintf(stderr, "%s:%d: failed Assert(%s)\n", fileName, lineNumber, conditionName);
+	abort();
+}
+#elif defined(USE_ASSERT_CHECKING)
+void
+ExceptionalCondition(const char *conditionName, const char *errorType, const char *fileName, int lineNumber)
+{
+	fprintf(stderr, "%s:%d: %s(%s)\n", fileName, lineNumber, errorType, conditionName);
+	abort();
+}
+#endif
+
 size_t
 strlcpy(char *dst, const char *src, size_t size)
 {
