@@ -91,7 +91,7 @@ foreach my $version (map { /--([\d.]+)\.\w+$/ } glob 'test/released/zklock-targe
 	is(sha256_hex(released_target($version)), $checksum{"zklock-target--$version.sql"}, "the target file of $version is as it was released");
 }
 
-# An update before the restart fails at the first symbol that the loaded library lacks. From 1.4 on, that has a hint.
+# An update before the restart fails at the first symbol that the loaded library lacks. From 1.5 on, that has a hint.
 my %is_known;
 foreach my $version (@versions)
 {
