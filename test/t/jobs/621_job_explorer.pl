@@ -63,6 +63,7 @@ my %faults = (
 	'1.16 takes a repeated tick for done' => [ 11, 'events.c', 'if (gap->is_repeated)', 'if (false)' ],
 	'a full list forgets a gap' => [ 11, 'gaps.c', 'zkl_gaps_add_older(gaps, &gaps->list[position]);', '(void) 0;' ],
 	'a reset to a lost tick hides it' => [ 11, 'status.c', 'if (tick > before)', 'if (tick != before)' ],
+	'mode "no retry" hides a tick that another mode has lost' => [ 11, 'ledger.c', ' && record->gaps.list[at].state != ZKL_GAP_FINAL', '' ],
 	'a tick is stored twice' => [ 12, 'gaps.c', 'like.first = zkl_later(like.first, tick_after(gap, &whole));', '(void) 0;' ],
 	'a dismissed tick comes back' => [ 12, 'change.c', 'exclude_up_to(record, zkl_gaps_last_tick(gap, change->calendar));', '(void) 0;' ],
 	'an open tick is listed' => [ 12, 'ledger.c', 'gap->state == ZKL_GAP_LOST && gap->first > closed_to', 'false' ],
