@@ -59,7 +59,7 @@ sub wide_shapes
 	my ($read, $update) = ('SELECT n FROM %s WHERE id = :id', 'UPDATE %s SET n = n + 1 WHERE id = :id');
 	my $one = q{SELECT zk_lock_acquire('key/1')};
 	my $keys = q{SELECT zk_locks_acquire(ARRAY(SELECT '%s/' || i FROM generate_series(1, 1000) i))};
-	my $churn = q{DO 'BEGIN LOOP CREATE TEMP TABLE scratch () ON COMMIT DROP; COMMIT; PERFORM pg_sleep(0.002); END LOOP; END'};
+	my $churn = 'CREATE TEMP TABLE scratch () ON COMMIT DROP; COMMIT; PERFORM pg_sleep(0.002);';
 	my $locks = 'SELECT count(pg_advisory_lock(i)) FROM generate_series(1, 50000) i';
 	my @shapes;
 	foreach my $case ([ '1,000 partitions' ], [ '1,000 partitions beside temporary tables', busy => $churn ])
@@ -87,7 +87,7 @@ sub wide_shapes
 }
 
 # Returns the result of pgbench, whose client runs "first" once and then repeats "work". Another session, in "database",
-# has run "other" before, and runs "busy" meanwhile.
+# has run "other" before, and repeats "busy" meanwhile, in PL/pgSQL.
 sub run_wide
 {
 	my ($server, $shape, $for) = @_;
@@ -95,15 +95,11 @@ sub run_wide
 	my $other = $server->session;
 	$other->query("\\connect $how{database}\nSELECT") if $how{database};
 	$other->query($how{other}) if $how{other};
-	my $pid = $other->query("\\set ON_ERROR_STOP off\n\\set VERBOSITY sqlstate\nSELECT pg_backend_pid()");
-	$other->send($how{busy}) if $how{busy};
+	my $end = "statement_timestamp() + make_interval(secs => $for + 0.1)";
+	$other->send("DO 'BEGIN WHILE clock_timestamp() < $end LOOP $how{busy} END LOOP; END'") if $how{busy};
 	my $first = $how{first} ? "\\if not :ready\n\\set ready true\n$how{first};\n\\endif\n" : '';
 	my $result = $server->pgbench(script => "$first$how{work};\n", define => { ready => 'false', id => 1 }, seconds => $for);
-	if ($how{busy})
-	{
-		$server->query("SELECT pg_cancel_backend($pid)");
-		$other->answer;
-	}
+	$other->answer if $how{busy};
 	$other->close;
 	return $result;
 }
