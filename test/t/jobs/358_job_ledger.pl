@@ -283,6 +283,20 @@ foreach my $each ('target', 'remote target')
 	like(call(), qr/lacks the finished tick/, "$job: a call reports the restore");
 	catches_up('2 3 4', 'the closed nights are lost, also under the skip of max_attempts');
 
+	foreach my $later ([], [4])
+	{
+		new_job($each, "skip before (@$later)");
+		run(1);
+		back_up();
+		run(2);
+		at(3);
+		ask("SELECT zk_job_skip('$job', now())");
+		run(@$later);
+		restore();
+		run(5);
+		catches_up('2 4', 'a skip covers only its own night');
+	}
+
 	new_job($each, 'reset', q{max_delay => '6 hours'});
 	run(1, 3);
 	catches_up('2', 'a night is reopened');
