@@ -41,7 +41,7 @@ SELECT resource, token, advanced_at <= clock_timestamp(), presented_by LIKE 'use
 FROM zk_fence WHERE resource = 'r';
 -- resources have nothing to do with each other
 SELECT zk_fence_check('r/other', 5);
-SELECT resource, token FROM zk_fence WHERE resource LIKE 'r%' ORDER BY resource;
+SELECT resource, token FROM zk_fence WHERE resource ~ '^r(/|$)' ORDER BY resource;
 -- a rolled back mark never was
 BEGIN;
 SELECT zk_fence_check('r', 20);
